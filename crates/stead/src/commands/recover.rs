@@ -14,6 +14,7 @@ use std::fs::File;
 
 use anyhow::{Result, bail, ensure};
 use stead_cli::flags::Recover;
+use stead_client::rights;
 use stead_recovery::findings::Here;
 use stead_recovery::plan::{Plan, Wishes, plan};
 use stead_recovery::step::Step;
@@ -28,9 +29,9 @@ const NONE_LOST: &str = "none";
 pub fn run(mut asked: Recover) -> Result<()> {
     asked.cluster.data_dir = std::path::absolute(&asked.cluster.data_dir)?;
     let dir = &asked.cluster.data_dir;
-    stead_client::rights::check(dir)?;
+    rights::check(dir)?;
     // The restore onto an empty machine has a lock of its own.
-    let turn = File::open(dir.join(stead_client::client::RUN)).ok().filter(|_| !asked.dry_run);
+    let turn = File::open(dir.join(stead_client::RUN)).ok().filter(|_| !asked.dry_run);
     ensure!(turn.iter().all(|turn| turn.try_lock().is_ok()), "another `stead recover` is under way on this machine");
     let mut wishes = wishes_of(&asked)?;
     let mut agreed = Vec::new();

@@ -4,7 +4,6 @@
 //! is verified and on disk. Nothing that exists is overwritten.
 
 pub mod accounts;
-pub(crate) mod api;
 mod claim_data;
 mod claims;
 pub mod definitions;
@@ -51,6 +50,9 @@ use self::stored::Stored;
 use super::backup::repository::url_in;
 use super::lifecycle::UNFINISHED_RESTORE;
 use crate::complain;
+
+/// The field manager of all that a restore creates.
+pub const MANAGER: &str = "stead-restore";
 
 /// Moved last: with it the directory is a cluster's.
 const SETTINGS: &str = "cluster.json";

@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
 use stead_cli::flags::Volumes;
-use stead_client::client;
+use stead_client::{Client, Error};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::moves::{Move, Phase};
 use stead_transfer::protocol::{Answer, Order, unexpected};
@@ -44,9 +44,10 @@ pub fn run(command: &Volumes) -> Result<()> {
 }
 
 fn list(data_dir: &Path, is_json: bool) -> Result<()> {
+    let client = Client::new(data_dir);
     let mut all = volumes::of_claims(data_dir)?;
     // The user may have no right to list nodes.
-    if let Ok(nodes) = client::get(data_dir, "/api/v1/nodes?resourceVersion=0") {
+    if let Ok(nodes) = client.get("/api/v1/nodes?resourceVersion=0") {
         for volume in &mut all {
             volume.note_node(&nodes);
         }
@@ -58,8 +59,8 @@ fn list(data_dir: &Path, is_json: bool) -> Result<()> {
             Err(error) => complain!("stead: node {node}: {error:#}"),
         }
     }
-    let backups = client::get(data_dir, "/apis/stead.local/v1/setbackups")?;
-    let subjects = super::status::safety::all(data_dir)?;
+    let backups = client.get("/apis/stead.local/v1/setbackups")?;
+    let subjects = client.safety()?.items;
     let mut answers = BTreeMap::new();
     for subject in &subjects {
         answers.extend(subject.claims.iter().map(|claim| (format!("{}/{}", subject.namespace, claim.name), claim)));
@@ -101,25 +102,23 @@ fn measure(data_dir: &Path, node: &str) -> Result<BTreeMap<String, u64>> {
 
 /// The move goes on if this command is interrupted.
 fn move_claim(data_dir: &Path, namespace: &str, claim: &str, to: &str) -> Result<()> {
+    let client = Client::new(data_dir);
     let object = json!({"apiVersion": "stead.local/v1", "kind": "VolumeMove", "metadata": {"generateName": "move-"},
         "spec": {"namespace": namespace, "claim": claim, "to": to}});
     let begin = Instant::now();
-    let (code, made) = client::request(data_dir, "POST", MOVES, "application/json", &object.to_string())?;
-    ensure!(code == 201, "{}", made["message"].as_str().unwrap_or("the server refused"));
+    let made = client.create(MOVES, &object)?;
     let name = made["metadata"]["name"].as_str().unwrap_or_default();
     complain!("the move goes on if this command ends; `kubectl delete volumemove {name}` cancels it");
     let state = during(&format!("moving ({name})"), |watcher| {
         // A watch ends after some time.
         loop {
-            client::get(data_dir, &format!("{MOVES}/{name}"))?;
-            let watch = client::open(
-                data_dir,
-                "GET",
-                &format!("{MOVES}?watch=true&fieldSelector=metadata.name%3D{name}"),
-                "",
-                "",
-            )?;
-            for line in BufReader::new(watch.body).lines() {
+            client.get(&format!("{MOVES}/{name}"))?;
+            let watch = match client.open(&format!("{MOVES}?watch=true&fieldSelector=metadata.name%3D{name}")) {
+                // The server may be busy or restarting.
+                Err(Error::Refused(_)) => continue,
+                opened => opened?,
+            };
+            for line in BufReader::new(watch).lines() {
                 let event: Value = serde_json::from_str(&line?)?;
                 let state = Move::of_value(&event["object"]);
                 watcher(stead_transfer::Progress { done: state.copied_bytes, total: state.total_bytes })?;

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use anyhow::Result;
 use stead_cli::flags::Recover;
-use stead_client::client;
+use stead_client::Client;
 use stead_host::workspace::Workspace;
-use stead_io::etcd_status::{Member, MemberState, Status};
+use stead_io::etcd_status::{Member, MemberState};
 use stead_recovery::findings::{Findings, Here, Reach};
 use stead_recovery::plan::Wishes;
 use stead_serve::config::Config;
@@ -71,11 +71,11 @@ fn survey_machine(dir: &Path, config: &Config, members: &[Member]) -> Result<(Fi
 }
 
 fn state_of_process(dir: &Path, config: &Config) -> Here {
-    if !client::is_up(dir) {
+    if !Client::new(dir).is_up() {
         Here::Stopped
     } else if config.joined.is_some() {
         Here::Node
-    } else if (0..READ_ATTEMPTS).any(|_| client::get(dir, "/api/v1/namespaces/default").is_ok()) {
+    } else if (0..READ_ATTEMPTS).any(|_| Client::new(dir).get("/api/v1/namespaces/default").is_ok()) {
         Here::Works
     } else {
         Here::NoQuorum
@@ -83,6 +83,6 @@ fn state_of_process(dir: &Path, config: &Config) -> Here {
 }
 
 fn members_of_etcd(dir: &Path) -> Vec<Member> {
-    let status = client::get(dir, "/-/status").unwrap_or_default();
-    stead_json::from_value::<Status>(status["etcd"].clone()).unwrap_or_default().members
+    let status = Client::new(dir).status().unwrap_or_default();
+    status.etcd.unwrap_or_default().members
 }

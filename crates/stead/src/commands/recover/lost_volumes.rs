@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use stead_api::Key;
 use stead_backup_format::archive::Archive;
-use stead_client::client;
+use stead_client::Client;
 use stead_control::facts::list;
 use stead_control::names::{NODE, POD, VOLUME};
 use stead_host::workspace::volumes_directory;
@@ -23,15 +23,15 @@ use stead_transfer::protocol::{Fetch, Order};
 use stead_transfer_io::session::Session;
 
 use super::catalog::Catalog;
+use crate::commands::backup;
 use crate::commands::backup::repository::during;
-use crate::commands::restore::api::Api;
 use crate::complain;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
 pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Result<()> {
-    let api = Api { data_dir };
+    let client = Client::new(data_dir);
     let VolumeRestore { volume: name, onto, backup, .. } = asked;
     let member = catalog.members.get(name).context("the backup lacks the volume")?;
     if let Some(access) = catalog.access_to(backup) {
@@ -44,37 +44,37 @@ pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Res
         };
         let mut session = Session::of_command(data_dir, onto)?;
         during("reading the backup", |watcher| session.call(Order::Fetch(fetch), watcher))?;
-        relocate(api, asked)?;
-        replace_running_pods(api, asked)?;
+        relocate(client, asked)?;
+        replace_running_pods(client, asked)?;
         session.call(Order::Install { node: onto.clone(), name: name.clone() }, &mut |_| Ok(()))?;
     } else {
         let volumes = volumes_directory(data_dir, onto);
         stead_host::volumes_disk::require(&volumes)?;
-        let workspace = crate::commands::backup::workspace_with_server(data_dir)?;
+        let workspace = backup::workspace_with_server(data_dir)?;
         let unpacked = workspace.beside_volume(onto, name)?.join(name);
         let mut archive = Archive::open(Path::new(&backup.place), None, None)?;
         during("reading the backup", |_| archive.read_volumes(|next| Ok((next == member).then(|| unpacked.clone()))))?;
         stead_file_tree::copy::sync_file_systems([unpacked.clone()])?;
-        relocate(api, asked)?;
-        replace_running_pods(api, asked)?;
+        relocate(client, asked)?;
+        replace_running_pods(client, asked)?;
         stead_io::files::rename(&unpacked, &disks::path_of(&volumes, name))?;
     }
     // This also opens the copy on a node that the volume has once left.
     let annotations = json!({ADOPT: onto, DIRECTORY_ERROR: null});
-    api.patch(&Key::new(VOLUME, "", name), &json!({"metadata": {"annotations": annotations}}))
+    client.patch_object(&Key::new(VOLUME, "", name), &json!({"metadata": {"annotations": annotations}}))
 }
 
 /// A pod that ran when its directory was deleted would keep that one.
-fn replace_running_pods(api: Api, asked: &VolumeRestore) -> Result<()> {
+fn replace_running_pods(client: Client, asked: &VolumeRestore) -> Result<()> {
     let (namespace, claim) = asked.claim.split_once('/').unwrap_or_default();
-    let pods = client::get(api.data_dir, &format!("/api/v1/namespaces/{namespace}/pods"))?;
+    let pods = client.get(&format!("/api/v1/namespaces/{namespace}/pods"))?;
     for pod in list(&pods["items"]).iter().filter(|pod| pod["spec"]["nodeName"] == *asked.onto) {
         let has_claim =
             list(&pod["spec"]["volumes"]).iter().any(|one| one["persistentVolumeClaim"]["claimName"] == claim);
         let runs = list(&pod["status"]["containerStatuses"]).iter().any(|one| one["state"]["running"].is_object());
         let Some(name) = pod["metadata"]["name"].as_str().filter(|_| has_claim && runs) else { continue };
         if list(&pod["metadata"]["ownerReferences"]).iter().any(|owner| owner["controller"] == true) {
-            api.delete(&Key::new(POD, namespace, name))?;
+            client.delete_object(&Key::new(POD, namespace, name))?;
         } else {
             complain!("stead: pod {namespace}/{name} has no controller; create it again to give it the restored data");
         }
@@ -87,10 +87,10 @@ fn node_of(volume: &Value) -> &Value {
 }
 
 /// Fails if the volume has got data by another way while the backup was read.
-fn relocate(api: Api, asked: &VolumeRestore) -> Result<()> {
+fn relocate(client: Client, asked: &VolumeRestore) -> Result<()> {
     let key = Key::new(VOLUME, "", &asked.volume);
-    let has_node = api.get(&Key::new(NODE, "", &asked.from))?.is_some();
-    let before = api.get(&key)?.unwrap_or_default();
+    let has_node = client.object(&Key::new(NODE, "", &asked.from))?.is_some();
+    let before = client.object(&key)?.unwrap_or_default();
     let record = serde_json::from_str::<Record>(before["metadata"]["annotations"][RECORD].as_str().unwrap_or_default());
     let is_lost = |volume: &Value| {
         let annotations = &volume["metadata"]["annotations"];
@@ -100,15 +100,16 @@ fn relocate(api: Api, asked: &VolumeRestore) -> Result<()> {
             && (!has_node || annotations[DIRECTORY_ERROR].is_string())
     };
     let patch = json!({"metadata": {"annotations": {ADOPT: asked.onto}}});
-    let is_taken = api.change(&key, &json!({"apiVersion": "v1"}), |volume| is_lost(volume).then(|| patch.clone()))?;
+    let is_taken =
+        client.change_object(&key, &json!({"apiVersion": "v1"}), |volume| is_lost(volume).then(|| patch.clone()))?;
     ensure!(is_taken, "its volume has come back, moved or gone meanwhile, and is left as it is");
     let begun = Instant::now();
-    while *node_of(&api.get(&key)?.context("its volume was deleted meanwhile")?) != *asked.onto {
+    while *node_of(&client.object(&key)?.context("its volume was deleted meanwhile")?) != *asked.onto {
         ensure!(begun.elapsed() < TIMEOUT, "a move still has its volume; see `stead volume list`");
         std::thread::sleep(POLL_EVERY);
     }
     // The node counts on from the recorded generation, which the adoption has dropped.
     let Ok(Record { identity, .. }) = record else { return Ok(()) };
     let record = Record { node: asked.onto.clone(), identity: Identity { state: State::Gone, ..identity } };
-    api.patch(&key, &json!({"metadata": {"annotations": {RECORD: record.text()}}}))
+    client.patch_object(&key, &json!({"metadata": {"annotations": {RECORD: record.text()}}}))
 }

@@ -7,6 +7,7 @@ use anyhow::Result;
 use stead_api::{Key, Object};
 use stead_backup_format::inventory::snapshot_of;
 use stead_backup_restic::{Access, Identity};
+use stead_client::Client;
 use stead_control::facts::ordinal::ordinal_in;
 use stead_control::facts::volume::claim_of;
 use stead_control::facts::{cluster, list};
@@ -19,7 +20,8 @@ use stead_store::Snapshot;
 use stead_transfer::jobs::opening::access_to;
 use stead_transfer::repository::identity;
 
-use crate::commands::restore::api::Api;
+use crate::commands::backup::identity::of_running;
+use crate::commands::backup::repository;
 use crate::commands::volume::copies;
 use crate::commands::volume::copies::Kind;
 
@@ -37,16 +39,16 @@ pub struct Objects {
 
 impl Objects {
     pub fn of_running(data_dir: &Path) -> Result<Objects> {
-        let api = Api { data_dir };
+        let client = Client::new(data_dir);
         let mut values = Vec::new();
         for kind in [NODE, VOLUME] {
-            values.extend(api.list(kind, "")?.into_iter().map(|value| (kind.to_owned(), value)));
+            values.extend(client.objects(kind, "")?.into_iter().map(|value| (kind.to_owned(), value)));
         }
         Ok(Objects {
             snapshot: snapshot_of(&values)?,
-            sets: api.list(STATEFUL_SET, "")?,
-            repositories: crate::commands::backup::repository::of_cluster(data_dir)?,
-            identity: Some(crate::commands::backup::identity::of_running(data_dir)?),
+            sets: client.objects(STATEFUL_SET, "")?,
+            repositories: repository::of_cluster(data_dir)?,
+            identity: Some(of_running(data_dir)?),
         })
     }
 
@@ -111,7 +113,7 @@ pub fn find_copies(data_dir: &Path, nodes: &[&str], volumes: &mut [Volume]) -> R
             Kind::Stale | Kind::Diverged | Kind::Newer => volume.copy_on = Some(data.node),
             Kind::Claim if data.is_confirmed => volume.is_missing = false,
             Kind::Claim if volume.kind != VolumeKind::Static && listing.nodes.contains(&data.node) => {
-                volume.is_missing = is_reported_missing(Api { data_dir }, &volume.name, deadline)?;
+                volume.is_missing = is_reported_missing(Client::new(data_dir), &volume.name, deadline)?;
             }
             _ => {}
         }
@@ -120,9 +122,9 @@ pub fn find_copies(data_dir: &Path, nodes: &[&str], volumes: &mut [Volume]) -> R
 }
 
 /// A node compares its disk with the objects once a minute.
-fn is_reported_missing(api: Api, name: &str, deadline: Instant) -> Result<bool> {
+fn is_reported_missing(client: Client, name: &str, deadline: Instant) -> Result<bool> {
     loop {
-        let volume = api.get(&Key::new(VOLUME, "", name))?.unwrap_or_default();
+        let volume = client.object(&Key::new(VOLUME, "", name))?.unwrap_or_default();
         let annotations = &volume["metadata"]["annotations"];
         let is_made = annotations[directory::DIRECTORY_MADE] == "true";
         let is_reported = annotations[directory::DIRECTORY_ERROR].is_string();

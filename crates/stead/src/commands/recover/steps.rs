@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use stead_cli::flags::{Recover, Restore, Token};
-use stead_client::client;
+use stead_client::Client;
 use stead_io::addresses::is_local;
 use stead_json::Value;
 use stead_recovery::findings::{Here, Reach, Saved};
@@ -17,7 +17,11 @@ use stead_serve::recovery::{survey, timeline};
 use stead_serve::store::repair::Repair;
 
 use super::{Look, lost_volumes};
+use crate::commands::context;
 use crate::commands::lifecycle::restart_around;
+use crate::commands::machines;
+use crate::commands::machines::servers;
+use crate::commands::restore;
 use crate::tell;
 use crate::terminal::progress;
 
@@ -37,7 +41,7 @@ pub fn take(asked: &Recover, look: &Look, step: &Step) -> Result<()> {
         }
         Step::Rejoin(server) => {
             restart_around(dir, &[], || commands::rejoin(dir, *server.ip()))?;
-            crate::commands::machines::servers::wait_for_vote(dir)?;
+            servers::wait_for_vote(dir)?;
         }
         Step::GoOnAlone => go_on_alone(dir, None)?,
         Step::RestoreSnapshot(saved) => go_on_alone(dir, Some(Path::new(&saved.place)))?,
@@ -46,7 +50,7 @@ pub fn take(asked: &Recover, look: &Look, step: &Step) -> Result<()> {
             restore(look, &Restore { machines_lost: *are_machines_lost, ..flags_for(asked, backup) })?;
         }
         Step::GiveUp { node, .. } => {
-            client::accepted(client::request(dir, "DELETE", &format!("/api/v1/nodes/{node}"), "", "")?)?;
+            Client::new(dir).delete(&format!("/api/v1/nodes/{node}"))?;
         }
         Step::RestoreVolume(restore) => lost_volumes::restore(dir, &look.catalog, restore)?,
     }
@@ -102,14 +106,14 @@ fn restore(look: &Look, restore: &Restore) -> Result<()> {
         refuse_second_cluster(record)
     };
     restart_around(dir, &[], || {
-        crate::commands::restore::run(restore, &guard)?;
+        restore::run(restore, &guard)?;
         drop_foreign_address(dir)
     })?;
     // Only a single server can get other ranges, which it needs if the old data directory is still on this machine.
     if look.found.is_ha {
         restart_around(dir, &["--ha=true".into()], || Ok(()))?;
     }
-    crate::commands::context::merge(None, dir)?;
+    context::merge(None, dir)?;
     Ok(())
 }
 
@@ -145,10 +149,7 @@ pub fn await_silence(asked: &Recover, look: &Look, steps: &[Step]) -> Result<()>
 
 fn last_renewal(dir: &Path, node: &str) -> Result<Value> {
     let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{node}");
-    match client::request(dir, "GET", &path, "", "")? {
-        (404, _) => Ok(Value::Null),
-        response => Ok(client::accepted(response)?["spec"]["renewTime"].clone()),
-    }
+    Ok(Client::new(dir).find(&path)?.unwrap_or_default()["spec"]["renewTime"].clone())
 }
 
 /// Prints the commands with which machines take the places of the lost ones.
@@ -163,7 +164,7 @@ pub fn invite(asked: &Recover, look: &Look, steps: &[Step]) -> Result<()> {
             tell!("To add a {}, run this on it within two hours:", if server { "server" } else { "node" });
             let ttl = crate::commands::machines::servers::INVITATION_TIME;
             let cluster = asked.cluster.clone();
-            crate::commands::machines::token(&Token::Create { cluster, print_join_command: true, server, ttl })?;
+            machines::token(&Token::Create { cluster, print_join_command: true, server, ttl })?;
         }
     }
     Ok(())

@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
 use stead_backup_format::archive::Contents;
+use stead_client::Client;
 use stead_control::facts::list;
 use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, VOLUME};
 use stead_json::{Value, json};
@@ -12,7 +13,7 @@ use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
 use stead_kinds::persistentvolume::{ENFORCE_SIZE, SHARED_FROM};
 
-use super::api::{Api, MANAGER};
+use super::MANAGER;
 use super::directories::Directories;
 use super::selection::fresh;
 
@@ -47,12 +48,12 @@ fn origin(claim: &Value) -> &Value {
 
 /// # Errors
 /// Why the claim cannot have the data of the backup.
-pub fn source(api: Api, backup: &Contents, key: &Key, claim: &Value) -> Result<Source> {
+pub fn source(client: Client, backup: &Contents, key: &Key, claim: &Value) -> Result<Source> {
     let volume_key = volume_key(claim);
     let manifest = &backup.manifest;
     let entry = manifest.find(&volume_key.name);
     let is_copied = entry.is_some_and(|entry| entry.member.is_some());
-    if let Some(found) = api.get(key)? {
+    if let Some(found) = client.object(key)? {
         let meta = &found["metadata"];
         // Earlier releases did not record the origin.
         let is_of_earlier_restore = meta["annotations"][ORIGIN].is_null()
@@ -64,7 +65,8 @@ pub fn source(api: Api, backup: &Contents, key: &Key, claim: &Value) -> Result<S
             is_same || !is_copied,
             "another claim has its name; scale its workload to 0 and delete that one to get the data of the backup"
         );
-        let volume = if found["spec"]["volumeName"].is_string() { api.get(&self::volume_key(&found))? } else { None };
+        let volume =
+            if found["spec"]["volumeName"].is_string() { client.object(&self::volume_key(&found))? } else { None };
         if let Some(why) =
             volume.as_ref().and_then(|volume| volume["metadata"]["annotations"][directory::DIRECTORY_ERROR].as_str())
         {
@@ -99,7 +101,7 @@ pub fn source(api: Api, backup: &Contents, key: &Key, claim: &Value) -> Result<S
     let is_retained = |volume: &Value| {
         annotations[PROVISIONED_BY].is_null() || volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain"
     };
-    match api.get(&volume_key)? {
+    match client.object(&volume_key)? {
         Some(found) if !found["spec"]["claimRef"].is_null() && !names(&found, claim) => {
             bail!("its volume {} belongs to another claim", volume_key.name)
         }
@@ -121,7 +123,7 @@ fn names(volume: &Value, claim: &Value) -> bool {
 
 /// Creates `new` for a claim of the backup, after its volume.
 pub fn create(
-    api: Api,
+    client: Client,
     backup: &Contents,
     directories: &Directories,
     claim: &Value,
@@ -153,14 +155,14 @@ pub fn create(
             let mut volume = fresh(VOLUME, old);
             put(&mut volume["metadata"], "annotations", old["metadata"].get("annotations").cloned());
             volume["spec"]["claimRef"] = reference.clone();
-            if !api.create(VOLUME, &volume)? {
+            if !client.create_object(VOLUME, &volume, MANAGER)? {
                 let mut patch = json!({"spec": {"claimRef": reference}});
                 ["uid", "resourceVersion"].iter().for_each(|field| patch["spec"]["claimRef"][*field] = Value::Null);
-                api.patch(&key, &patch)?;
+                client.patch_object(&key, &patch)?;
             }
         }
         _ => ["volumeName", "dataSource", "dataSourceRef"].iter().for_each(|field| put(&mut new["spec"], field, None)),
     }
-    ensure!(api.create(CLAIM, &new)?, "somebody has created another claim of its name meanwhile");
+    ensure!(client.create_object(CLAIM, &new, MANAGER)?, "somebody has created another claim of its name meanwhile");
     Ok(())
 }

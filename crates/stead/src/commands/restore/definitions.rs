@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use stead_api::{Key, KindName};
+use stead_client::Client;
 use stead_control::facts::list;
 use stead_control::names::{
     ATTRIBUTES_CLASS, CLUSTER_ROLE, CUSTOM_RESOURCE, INGRESS_CLASS, REPOSITORY, SET_BACKUP, SNAPSHOT_CLASS,
@@ -16,7 +17,7 @@ use stead_control::names::{
 use stead_json::Value;
 use stead_kinds::defaulting::put;
 
-use super::api::Api;
+use super::MANAGER;
 use super::selection::{Objects, fresh};
 
 /// The fields that name a class, at any depth, because custom resources embed the specs of pods and claims.
@@ -94,15 +95,15 @@ fn for_one_namespace(key: &Key, old: &Value) -> Value {
 }
 
 /// Returns whether it was missing. The kind of a definition is served afterwards.
-pub(super) fn create(api: Api, key: &Key, object: &Value) -> Result<bool> {
-    let is_new = api.find(key, object)?.is_none() && api.create(key.kind, object)?;
+pub(super) fn create(client: Client, key: &Key, object: &Value) -> Result<bool> {
+    let is_new = client.object_like(key, object)?.is_none() && client.create_object(key.kind, object, MANAGER)?;
     let is_established = |definition: Value| {
         list(&definition["status"]["conditions"])
             .iter()
             .any(|one| one["type"] == "Established" && one["status"] == "True")
     };
     let begin = Instant::now();
-    while key.kind == CUSTOM_RESOURCE && !api.get(key)?.is_some_and(is_established) {
+    while key.kind == CUSTOM_RESOURCE && !client.object(key)?.is_some_and(is_established) {
         ensure!(begin.elapsed() < ESTABLISHED_WAIT, "it is not established; its conditions say why");
         std::thread::sleep(Duration::from_millis(20));
     }

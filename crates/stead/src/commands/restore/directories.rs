@@ -13,6 +13,7 @@ use stead_api::{Key, KindName};
 use stead_backup_format::archive::name_of;
 use stead_backup_format::manifest;
 use stead_backup_format::manifest::Volume;
+use stead_client::Client;
 use stead_control::facts::list;
 use stead_control::names::{CLAIM, NODE, SET_BACKUP, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME, VOLUMES_DIRECTORY};
 use stead_host::workspace::{self, Workspace};
@@ -23,12 +24,13 @@ use stead_kinds::persistentvolume::moves::TRANSFERS;
 use stead_transfer::protocol::{Fetch, Order};
 use stead_transfer_io::session::Session;
 
-use super::api::Api;
+use super::MANAGER;
 use super::stored::Stored;
+use crate::commands::backup;
 use crate::commands::backup::repository::during;
 
 pub struct Directories<'a> {
-    api: Api<'a>,
+    client: Client<'a>,
     namespace: &'a str,
     workspace: Workspace,
     /// Those of this machine that are ready.
@@ -54,15 +56,15 @@ struct Target {
 }
 
 impl<'a> Directories<'a> {
-    pub fn new(api: Api<'a>, namespace: &'a str) -> Result<Directories<'a>> {
-        let workspace = crate::commands::backup::workspace_with_server(api.data_dir)?;
+    pub fn new(client: Client<'a>, namespace: &'a str) -> Result<Directories<'a>> {
+        let workspace = backup::workspace_with_server(client.data_dir)?;
         let mut nodes = Vec::new();
-        for name in workspace::node_names(api.data_dir) {
-            let node = api.get(&Key::new(NODE, "", &name))?.unwrap_or_default();
+        for name in workspace::node_names(client.data_dir) {
+            let node = client.object(&Key::new(NODE, "", &name))?.unwrap_or_default();
             nodes.extend(is_ready(&node).then_some(name));
         }
         nodes.sort();
-        Ok(Directories { api, namespace, workspace, nodes, unpacked: BTreeMap::new(), sessions: BTreeMap::new() })
+        Ok(Directories { client, namespace, workspace, nodes, unpacked: BTreeMap::new(), sessions: BTreeMap::new() })
     }
 
     /// Where to unpack a directory: on its old node, or else on the first.
@@ -73,8 +75,8 @@ impl<'a> Directories<'a> {
             .find(|own| Some(own.as_str()) == manifest::node_of(member))
             .or(self.nodes.first())
             .context("this machine has no node that is ready")?;
-        let name = new_name(member, node, &stead_host::named_disks::sizes(self.api.data_dir))?;
-        let path = std::path::absolute(workspace::volume_path(self.api.data_dir, node, &name))?;
+        let name = new_name(member, node, &stead_host::named_disks::sizes(self.client.data_dir))?;
+        let path = std::path::absolute(workspace::volume_path(self.client.data_dir, node, &name))?;
         stead_host::volumes_disk::require(path.parent().unwrap_or(&path))?;
         let unpacked = self.workspace.beside_volume(node, &name)?.join(&name);
         self.unpacked.insert(
@@ -99,7 +101,7 @@ impl<'a> Directories<'a> {
             let disks = disks::parse(notes[DISKS].as_str().unwrap_or_default());
             Some((node["metadata"]["name"].as_str()?.to_owned(), Target { volumes, disks }))
         };
-        let nodes: BTreeMap<String, Target> = self.api.list(NODE, "")?.into_iter().filter_map(usable).collect();
+        let nodes: BTreeMap<String, Target> = self.client.objects(NODE, "")?.into_iter().filter_map(usable).collect();
         let mut shares = BTreeMap::<&str, Vec<&Volume>>::new();
         for volume in stored.contents.manifest.volumes.iter().filter(|volume| needed.contains(&volume.name)) {
             volume.home().into_iter().for_each(|home| shares.entry(home).or_default().push(volume));
@@ -117,7 +119,7 @@ impl<'a> Directories<'a> {
             let (statics, provisioned): (Vec<Volume>, Vec<Volume>) =
                 volumes.into_iter().cloned().partition(|volume| volume.path.is_some());
             let mut directories = BTreeMap::new();
-            let mut session = Session::of_command(self.api.data_dir, node)?;
+            let mut session = Session::of_command(self.client.data_dir, node)?;
             for volume in provisioned {
                 let member = volume.member.unwrap_or_default();
                 let name = new_name(&member, node, &nodes[node].disks)?;
@@ -150,7 +152,7 @@ impl<'a> Directories<'a> {
     pub fn install(&self, directory: &Directory, kind: KindName, mut object: Value) -> Result<()> {
         object["metadata"]["labels"][RESTORED_FOR] = json!(self.namespace);
         object["metadata"]["annotations"][DIRECTORY_MADE] = json!("false");
-        self.api.create(kind, &object)?;
+        self.client.create_object(kind, &object, MANAGER)?;
         let Directory { node, name, path, is_installed } = directory;
         match self.sessions.get(node) {
             _ if is_installed.get() => {}
@@ -167,20 +169,21 @@ impl<'a> Directories<'a> {
         }
         is_installed.set(true);
         let key = Key::new(kind, "", object["metadata"]["name"].as_str().unwrap_or_default());
-        self.api.patch(&key, &json!({"metadata": {"annotations": {DIRECTORY_MADE: "true"}}}))
+        self.client.patch_object(&key, &json!({"metadata": {"annotations": {DIRECTORY_MADE: "true"}}}))
     }
 
     /// Deletes the volumes and snapshot contents whose claim or snapshot a restore into this namespace has not got to.
     pub fn delete_leftovers(&self) -> Result<()> {
         for (kind, policy) in [(VOLUME, "persistentVolumeReclaimPolicy"), (SNAPSHOT_CONTENT, "deletionPolicy")] {
-            for object in self.api.list(kind, &format!("{RESTORED_FOR}%3D{}", self.namespace))? {
+            for object in self.client.objects(kind, &format!("{RESTORED_FOR}%3D{}", self.namespace))? {
                 if !self.is_awaited(&object)? {
                     let meta = &object["metadata"];
                     let mut patch = json!({"spec": {policy: "Delete"}});
                     // It may be bound at this moment.
                     patch["metadata"] = json!({"resourceVersion": meta["resourceVersion"]});
                     let key = Key::new(kind, "", meta["name"].as_str().unwrap_or_default());
-                    self.api.patch(&key, &patch).and_then(|()| self.api.delete(&key))?;
+                    self.client.patch_object(&key, &patch)?;
+                    self.client.delete_object(&key)?;
                 }
             }
         }
@@ -192,14 +195,14 @@ impl<'a> Directories<'a> {
         let spec = &object["spec"];
         let user = |kind: KindName, field: &str| -> Result<Value> {
             let Some(name) = spec[field]["name"].as_str() else { return Ok(Value::Null) };
-            Ok(self.api.get(&Key::new(kind, self.namespace, name))?.unwrap_or_default())
+            Ok(self.client.object(&Key::new(kind, self.namespace, name))?.unwrap_or_default())
         };
         let backup = &meta["labels"][stead_control::facts::backup::RETAINED_ID];
         Ok(meta["deletionTimestamp"].is_string()
             || user(CLAIM, "claimRef")?["spec"]["volumeName"] == meta["name"]
             || user(SNAPSHOT, "volumeSnapshotRef")?["spec"]["source"]["volumeSnapshotContentName"] == meta["name"]
             || backup.is_string()
-                && self.api.list(SET_BACKUP, "")?.iter().any(|one| one["spec"]["retainedFrom"] == *backup))
+                && self.client.objects(SET_BACKUP, "")?.iter().any(|one| one["spec"]["retainedFrom"] == *backup))
     }
 }
 

@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use stead_api::Key;
 use stead_backup_format::archive::Contents;
+use stead_client::Client;
 use stead_control::facts::list;
 use stead_control::names::CLAIM;
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put_list;
 
-use super::api::Api;
 use super::selection::{Objects, fresh, is_built_in};
 
 const AWAITS_OWNERS: &str = "stead.local/awaits-owners";
@@ -22,19 +22,19 @@ const AWAITS_OWNERS: &str = "stead.local/awaits-owners";
 const DEPTH_MAX: usize = 16;
 
 pub struct Owners<'a> {
-    api: Api<'a>,
+    client: Client<'a>,
     objects: &'a Objects,
     /// By their old uid.
     keys: BTreeMap<&'a str, &'a Key>,
 }
 
 impl<'a> Owners<'a> {
-    pub fn new(api: Api<'a>, backup: &'a Contents) -> Owners<'a> {
+    pub fn new(client: Client<'a>, backup: &'a Contents) -> Owners<'a> {
         // A cluster-wide owner stays that of the original.
         let possible =
             backup.objects.iter().filter(|(key, _)| backup.renamed_from.is_none() || !key.namespace.is_empty());
         let keys = possible.filter_map(|(key, object)| Some((object["metadata"]["uid"].as_str()?, key))).collect();
-        Owners { api, objects: &backup.objects, keys }
+        Owners { client, objects: &backup.objects, keys }
     }
 
     fn owner(&self, reference: &Value) -> Option<&'a Key> {
@@ -58,7 +58,7 @@ impl<'a> Owners<'a> {
         let mut existing = Vec::new();
         for reference in references(key, old) {
             let Some(owner) = self.owner(reference) else { continue };
-            let found = self.api.find(owner, &self.objects[owner])?;
+            let found = self.client.object_like(owner, &self.objects[owner])?;
             if let Some(found) = found.filter(|found| found["metadata"]["deletionTimestamp"].is_null()) {
                 let mut reference = reference.clone();
                 reference["uid"] = found["metadata"]["uid"].clone();
@@ -87,7 +87,7 @@ impl<'a> Owners<'a> {
         }
         let existing = self.existing(key, old)?;
         let is_complete = existing.len() == wanted;
-        Ok(self.api.change(key, old, |found| adoption(found, &existing, is_complete))? && !is_complete)
+        Ok(self.client.change_object(key, old, |found| adoption(found, &existing, is_complete))? && !is_complete)
     }
 }
 

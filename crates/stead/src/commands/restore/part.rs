@@ -12,16 +12,18 @@ use stead_backup_format::archive::{Archive, Contents, name_of};
 use stead_backup_format::manifest;
 use stead_backup_format::static_volumes::StaticVolumes;
 use stead_cli::flags::Restore;
+use stead_client::Client;
 use stead_control::names::{CLAIM, CONFIG_MAP, EVENT, NAMESPACE, SECRET, SERVICE_ACCOUNT};
 use stead_json::{Value, json};
 
-use super::api::Api;
+use super::MANAGER;
 use super::claims::{self, Source};
 use super::directories::Directories;
 use super::owners::Owners;
 use super::selection::{self, Objects, Selection, fresh, is_copy};
 use super::stored::Stored;
 use super::{accounts, definitions, renaming, snapshots};
+use crate::commands::backup::repository;
 use crate::commands::volume::copies;
 use crate::commands::volume::copies::Kind;
 use crate::complain;
@@ -36,18 +38,18 @@ const EXISTS: &str = "exists and stays as it is";
 /// printed, and counted as an error at the end.
 pub fn restore(asked: &Restore, original: &str) -> Result<()> {
     let namespace = asked.into_namespace.as_deref().unwrap_or(original);
-    let api = Api { data_dir: &asked.cluster.data_dir };
+    let client = Client::new(&asked.cluster.data_dir);
     let labels = asked.selector.as_deref().unwrap_or_default();
     let labels = LabelSelector::parse(labels).map_err(|error| anyhow!("--selector {labels}: {error}"))?;
-    let mut directories = Directories::new(api, namespace)?;
+    let mut directories = Directories::new(client, namespace)?;
     if namespace != original {
         let new = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
-        api.check(NAMESPACE, &new).context("--into-namespace")?;
+        client.check_object(NAMESPACE, &new, MANAGER).context("--into-namespace")?;
     }
     let renamed = |backup: &Contents| renaming::renamed(backup, original, namespace);
-    let select = |backup: &Contents| Part::select(api, backup, namespace, &labels);
+    let select = |backup: &Contents| Part::select(client, backup, namespace, &labels);
     let needed = |backup: &Contents| select(backup)?.needed_directories(backup);
-    let (backup, statics) = match crate::commands::backup::repository::url_in(&asked.file) {
+    let (backup, statics) = match repository::url_in(&asked.file) {
         Some(url) => {
             let mut stored = Stored::open(asked, url, &directories.scratch())?;
             stored.contents = renamed(&stored.contents);
@@ -68,7 +70,7 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
         }
     };
     // Each restore deletes the volumes that another has not finished.
-    let turn = File::open(api.data_dir.join(stead_client::client::RUN))?;
+    let turn = File::open(client.data_dir.join(stead_client::RUN))?;
     turn.lock()?;
     // Reading may have taken hours.
     let part = select(&backup)?;
@@ -80,14 +82,14 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
 }
 
 struct Part<'a> {
-    api: Api<'a>,
+    client: Client<'a>,
     objects: Objects,
     derived: Vec<Key>,
     sources: BTreeMap<Key, Result<Source>>,
 }
 
 impl<'a> Part<'a> {
-    fn select(api: Api<'a>, backup: &Contents, namespace: &str, labels: &LabelSelector) -> Result<Part<'a>> {
+    fn select(client: Client<'a>, backup: &Contents, namespace: &str, labels: &LabelSelector) -> Result<Part<'a>> {
         let original = backup.renamed_from.as_deref().unwrap_or(namespace);
         let Selection { chosen: objects, derived } = selection::select(&backup.objects, namespace, labels);
         ensure!(
@@ -96,7 +98,7 @@ impl<'a> Part<'a> {
         );
         let claims = objects.iter().filter(|(key, _)| key.kind == CLAIM);
         let sources: BTreeMap<Key, _> =
-            claims.map(|(key, claim)| (key.clone(), claims::source(api, backup, key, claim))).collect();
+            claims.map(|(key, claim)| (key.clone(), claims::source(client, backup, key, claim))).collect();
         let lacking: Vec<&str> = sources
             .iter()
             .filter(|(_, source)| matches!(source, Ok(Source::Lacking)))
@@ -107,7 +109,7 @@ impl<'a> Part<'a> {
             "the backup was made without --volumes: these claims would start empty: {}",
             lacking.join(", ")
         );
-        Ok(Part { api, objects, derived, sources })
+        Ok(Part { client, objects, derived, sources })
     }
 
     fn needed_directories(&self, backup: &Contents) -> Result<BTreeSet<String>> {
@@ -115,7 +117,7 @@ impl<'a> Part<'a> {
         for (key, object) in &self.objects {
             if let Some(Ok(Source::Archive | Source::OldVolume)) = self.sources.get(key) {
                 needed.insert(claims::volume_key(object).name.to_string());
-            } else if is_copy(key.kind, object) && self.api.get(key)?.is_none() {
+            } else if is_copy(key.kind, object) && self.client.object(key)?.is_none() {
                 needed.extend(
                     snapshots::contents(&backup.objects, key, object)
                         .into_iter()
@@ -129,12 +131,12 @@ impl<'a> Part<'a> {
 
     fn create(&self, backup: &Contents, directories: &Directories, namespace: &str) -> Result<()> {
         if let Some(object) = backup.objects.get(&Key::new(NAMESPACE, "", namespace)) {
-            self.api.create(NAMESPACE, &fresh(NAMESPACE, object))?;
+            self.client.create_object(NAMESPACE, &fresh(NAMESPACE, object), MANAGER)?;
         }
         let mut refused = report(&definitions::needed(&backup.objects, &self.objects), |key, object| {
-            Ok(definitions::create(self.api, key, object)?.then(|| CREATED.into()))
+            Ok(definitions::create(self.client, key, object)?.then(|| CREATED.into()))
         });
-        let owners = Owners::new(self.api, backup);
+        let owners = Owners::new(self.client, backup);
         let create = |key: &Key, object: &Value| self.create_one(backup, directories, &owners, key, object).map(Some);
         let lacking: usize = FIRST.iter().map(|first| self.for_each(|kind, _| kind == *first, create)).sum();
         // An operator would generate another password for the old data.
@@ -173,7 +175,7 @@ impl<'a> Part<'a> {
         let claims: BTreeSet<String> =
             self.sources.keys().map(|key| format!("{}/{}", key.namespace, key.name)).collect();
         // The restore is complete, so a failed listing is not its failure.
-        for data in copies::of_cluster(self.api.data_dir).unwrap_or_default() {
+        for data in copies::of_cluster(self.client.data_dir).unwrap_or_default() {
             if data.kind == Kind::Orphan
                 && let Some(claim) = data.of.filter(|claim| claims.contains(claim))
             {
@@ -196,7 +198,7 @@ impl<'a> Part<'a> {
         }
         let original = backup.renamed_from.as_deref().unwrap_or(namespace);
         report(&definitions::related(&backup.objects, &self.objects, original), |key, object| {
-            let is_lacking = original != namespace || self.api.find(key, object)?.is_none();
+            let is_lacking = original != namespace || self.client.object_like(key, object)?.is_none();
             Ok(is_lacking.then(|| "is left out: it acts on the whole cluster".into()))
         });
     }
@@ -221,7 +223,7 @@ impl<'a> Part<'a> {
             }
             _ => {}
         }
-        self.api.check(CLAIM, &fresh(CLAIM, claim))
+        self.client.check_object(CLAIM, &fresh(CLAIM, claim), MANAGER)
     }
 
     fn create_one(
@@ -242,7 +244,7 @@ impl<'a> Part<'a> {
         let text = if key.kind == CLAIM {
             let source = self.source(key)?;
             if source != Source::Itself {
-                claims::create(self.api, backup, directories, object, new, source)?;
+                claims::create(self.client, backup, directories, object, new, source)?;
             }
             let volume = backup.manifest.find(&claims::volume_key(object).name);
             let excluded = volume.map(|volume| volume.excluded.clone()).unwrap_or_default();
@@ -255,13 +257,13 @@ impl<'a> Part<'a> {
             }
         } else if !is_copy(key.kind, object) {
             // A quota, or the node port that it has itself, would refuse an object that exists.
-            if self.api.find(key, object)?.is_none() && self.api.create(key.kind, &new)? {
+            if self.client.object_like(key, object)?.is_none() && self.client.create_object(key.kind, &new, MANAGER)? {
                 return Ok([vec![CREATED], notes].concat().join(", "));
             }
             self.meet_existing(key, object)?
-        } else if self.api.get(key)?.is_some() {
+        } else if self.client.object(key)?.is_some() {
             EXISTS
-        } else if snapshots::create(self.api, &backup.objects, directories, key, object)? {
+        } else if snapshots::create(self.client, &backup.objects, directories, key, object)? {
             CREATED
         } else {
             "is left out: the backup does not have its data"
@@ -271,11 +273,11 @@ impl<'a> Part<'a> {
 
     fn meet_existing(&self, key: &Key, old: &Value) -> Result<&'static str> {
         let is_default_account = key.kind == SERVICE_ACCOUNT && &*key.name == "default";
-        if is_default_account && self.api.change(key, old, |found| accounts::lost_settings(old, found))? {
+        if is_default_account && self.client.change_object(key, old, |found| accounts::lost_settings(old, found))? {
             return Ok("has its settings again");
         }
         let is_password = key.kind == SECRET && !selection::is_token(old);
-        if is_password && self.api.get(key)?.is_some_and(|found| found["data"] != old["data"]) {
+        if is_password && self.client.object(key)?.is_some_and(|found| found["data"] != old["data"]) {
             return Ok("exists and stays as it is, with other data than in the backup");
         }
         Ok(EXISTS)

@@ -6,6 +6,7 @@
 use anyhow::{Context, Result, ensure};
 use stead_api::{Key, Quantity};
 use stead_cli::flags::Restore;
+use stead_client::Client;
 use stead_control::names::{CLAIM, VOLUME};
 use stead_host::workspace;
 use stead_json::{Value, json};
@@ -15,9 +16,9 @@ use stead_transfer::protocol::{Fetch, Order, Refill};
 use stead_transfer_io::refill::require_plain_directory;
 use stead_transfer_io::session::Session;
 
-use super::api::Api;
 use super::claim_data::{ClaimData, Holder};
 use super::claims::volume_key;
+use crate::commands::backup;
 use crate::commands::backup::repository::during;
 use crate::complain;
 
@@ -25,15 +26,15 @@ use crate::complain;
 const LAST_RESTORE: &str = "stead.local/last-restore";
 
 pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
-    let api = Api { data_dir: &asked.cluster.data_dir };
+    let client = Client::new(&asked.cluster.data_dir);
     let into_namespace = asked.into_namespace.as_deref().unwrap_or(namespace);
     let target = Key::new(CLAIM, into_namespace, asked.into_claim.as_deref().unwrap_or(name));
     let shown = format!("claim {into_namespace}/{}", target.name);
-    let workspace = crate::commands::backup::workspace_with_server(api.data_dir)?;
-    let claim = api.get(&target)?.with_context(|| format!("{shown} does not exist"))?;
+    let workspace = backup::workspace_with_server(client.data_dir)?;
+    let claim = client.object(&target)?.with_context(|| format!("{shown} does not exist"))?;
     ensure!(claim["status"]["phase"] == "Bound", "{shown} has no volume yet; it gets one with its first pod");
     let key = volume_key(&claim);
-    let value = api.get(&key)?.with_context(|| format!("{shown} has lost its volume"))?;
+    let value = client.object(&key)?.with_context(|| format!("{shown} has lost its volume"))?;
     let objects = stead_backup_format::inventory::snapshot_of(&[(VOLUME.into(), value.clone())])?;
     let volume = objects.get(&key).context("its volume is malformed")?;
     require_plain_directory(volume).context(shown.clone())?;
@@ -41,7 +42,7 @@ pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
     let claim_uid = claim["metadata"]["uid"].as_str().unwrap_or_default().into();
     let refill = Refill { node: node.clone(), volume: key.name.to_string(), claim_uid, may_overwrite: asked.overwrite };
 
-    let mut session = Session::of_command(api.data_dir, &node)?;
+    let mut session = Session::of_command(client.data_dir, &node)?;
     session.send(Order::CheckRefill(refill.clone()))?;
     let answer =
         session.channel()?.frame().with_context(|| format!("node {node} is out of reach or has an earlier release"))?;
@@ -56,7 +57,7 @@ pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
         during("reading the backup", |watcher| session.call(Order::Fetch(fetch), watcher))?;
         None
     } else {
-        let is_here = workspace::node_names(api.data_dir).contains(&node);
+        let is_here = workspace::node_names(client.data_dir).contains(&node);
         ensure!(is_here, "{shown} is on node {node}; only a repository can give data to another machine");
         data.read(&workspace.beside_volume(&node, &refill.volume)?.join(&refill.volume), &[])?;
         Some(workspace.name().to_owned())
@@ -64,7 +65,7 @@ pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
     session.call(Order::Refill { refill, workspace: unpacked_in }, &mut |_| Ok(())).context(shown.clone())?;
     // A change of the object has its node record the new generation at once, so that the next backup has it.
     let annotations = json!({DIRECTORY_MADE: "true", LAST_RESTORE: stead_io::clock::now()});
-    api.patch(&key, &json!({"metadata": {"annotations": annotations}}))?;
+    client.patch_object(&key, &json!({"metadata": {"annotations": annotations}}))?;
     complain!("{shown} has the data of the backup");
     Ok(())
 }

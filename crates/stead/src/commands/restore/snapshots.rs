@@ -3,6 +3,7 @@
 
 use anyhow::Result;
 use stead_api::Key;
+use stead_client::Client;
 use stead_control::facts::backup::MANAGED_BY;
 use stead_control::facts::list;
 use stead_control::names::{DIRECTORY_PROVISIONER, SNAPSHOT, SNAPSHOT_CONTENT};
@@ -14,7 +15,7 @@ use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::stead::set_backup::{RetainedRecord, SetBackup};
 
-use super::api::Api;
+use super::MANAGER;
 use super::directories::{Directories, Directory};
 use super::selection::{Objects, fresh};
 
@@ -40,7 +41,7 @@ pub fn contents<'a>(all: &'a Objects, key: &Key, object: &Value) -> Option<Vec<(
 }
 
 /// Returns false, and creates nothing, if the archive does not have all of the data.
-pub fn create(api: Api, all: &Objects, directories: &Directories, key: &Key, object: &Value) -> Result<bool> {
+pub fn create(client: Client, all: &Objects, directories: &Directories, key: &Key, object: &Value) -> Result<bool> {
     let unpacked = |(content, name)| Some((content, directories.get(name)?));
     let found = contents(all, key, object).and_then(|all| all.into_iter().map(unpacked).collect::<Option<Vec<_>>>());
     let Some(found) = found.filter(|found| !found.is_empty()) else { return Ok(false) };
@@ -62,7 +63,7 @@ pub fn create(api: Api, all: &Objects, directories: &Directories, key: &Key, obj
     for ((_, directory), content) in found.into_iter().zip(contents) {
         directories.install(directory, SNAPSHOT_CONTENT, content)?;
     }
-    api.create(key.kind, &new).map(|_| true)
+    client.create_object(key.kind, &new, MANAGER).map(|_| true)
 }
 
 fn new_content(old: &Value, directory: &Directory) -> Result<Value> {

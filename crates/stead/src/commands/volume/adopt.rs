@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
 use stead_cli::flags::Adopt;
+use stead_client::Client;
 use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, STORAGE_CLASS, VOLUME, VOLUMES_DIRECTORY};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::{self, DIRECTORY_MADE};
@@ -17,23 +18,23 @@ use stead_kinds::persistentvolume::replicas::REPLICATED;
 use stead_kinds::persistentvolume::{SHARED_FROM, disks};
 
 use super::copies::{self, Data, Kind};
-use crate::commands::restore::api::Api;
+use crate::commands::restore::MANAGER;
 use crate::tell;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
 pub fn run(asked: &Adopt) -> Result<()> {
-    let api = Api { data_dir: &asked.cluster.data_dir };
+    let client = Client::new(&asked.cluster.data_dir);
     let data = find(asked)?;
     let key = Key::new(VOLUME, "", &data.directory);
-    let claim = match api.get(&key)? {
-        Some(volume) => choose_copy(api, asked, &data, &volume)?,
-        None => adopt_orphan(api, asked, &data)?,
+    let claim = match client.object(&key)? {
+        Some(volume) => choose_copy(client, asked, &data, &volume)?,
+        None => adopt_orphan(client, asked, &data)?,
     };
     let begin = Instant::now();
     loop {
-        let volume = api.get(&key)?.context("the volume was deleted meanwhile")?;
+        let volume = client.object(&key)?.context("the volume was deleted meanwhile")?;
         if volume["metadata"]["annotations"][ADOPT].is_null() && volume["status"]["phase"] == "Bound" {
             break;
         }
@@ -67,17 +68,17 @@ fn find(asked: &Adopt) -> Result<Data> {
     }
 }
 
-fn adopt_orphan(api: Api, asked: &Adopt, data: &Data) -> Result<Key> {
+fn adopt_orphan(client: Client, asked: &Adopt, data: &Data) -> Result<Key> {
     ensure!(data.kind == Kind::Orphan, "a static volume uses {}", data.directory);
-    let claim = new_claim_key(api, asked, data)?;
+    let claim = new_claim_key(client, asked, data)?;
     let size = match &asked.size {
         Some(size) => size.clone(),
         None => {
-            let bytes = super::measure(api.data_dir, &data.node)?.remove(&data.directory);
+            let bytes = super::measure(client.data_dir, &data.node)?.remove(&data.directory);
             format!("{}Gi", bytes.context("its size is unknown; give --size")?.div_ceil(1 << 30).max(1))
         }
     };
-    let node = api.get(&Key::new(NODE, "", &data.node))?.context("its node is gone")?;
+    let node = client.object(&Key::new(NODE, "", &data.node))?.context("its node is gone")?;
     let volumes = node["metadata"]["annotations"][VOLUMES_DIRECTORY].as_str().context("its node has no volumes")?;
     let mode = if asked.block { "Block" } else { "Filesystem" };
     let spec = json!({
@@ -85,7 +86,7 @@ fn adopt_orphan(api: Api, asked: &Adopt, data: &Data) -> Result<Key> {
         "accessModes": ["ReadWriteOnce"],
         "volumeMode": mode,
         "persistentVolumeReclaimPolicy": "Retain",
-        "storageClassName": class_for(api, &data.directory)?,
+        "storageClassName": class_for(client, &data.directory)?,
         "claimRef": reference_to(&claim),
     });
     let mut volume =
@@ -94,16 +95,16 @@ fn adopt_orphan(api: Api, asked: &Adopt, data: &Data) -> Result<Key> {
     annotations[DIRECTORY_MADE] = json!("true");
     annotations[FOLLOW_POD] = json!("true");
     annotations[ADOPT] = json!(data.node);
-    api.check(CLAIM, &claim_for(&claim, &volume))?;
-    ensure!(api.create(VOLUME, &volume)?, "somebody else has adopted it meanwhile");
-    create_claim(api, &claim, &volume)?;
+    client.check_object(CLAIM, &claim_for(&claim, &volume), MANAGER)?;
+    ensure!(client.create_object(VOLUME, &volume, MANAGER)?, "somebody else has adopted it meanwhile");
+    create_claim(client, &claim, &volume)?;
     Ok(claim)
 }
 
 /// A claim needs a class to grow. On a named disk it gets a class of that disk, and elsewhere the default class.
 /// It gets none if no such class has the built-in provisioner.
-fn class_for(api: Api, directory: &str) -> Result<String> {
-    for class in api.list(STORAGE_CLASS, "")? {
+fn class_for(client: Client, directory: &str) -> Result<String> {
+    for class in client.objects(STORAGE_CLASS, "")? {
         let is_default = class["metadata"]["annotations"]["storageclass.kubernetes.io/is-default-class"] == "true";
         let fits = disks::disk_of(directory).map_or(is_default, |disk| class["parameters"]["disk"] == disk);
         if fits && class["provisioner"] == DIRECTORY_PROVISIONER {
@@ -113,7 +114,7 @@ fn class_for(api: Api, directory: &str) -> Result<String> {
     Ok(String::new())
 }
 
-fn choose_copy(api: Api, asked: &Adopt, data: &Data, volume: &Value) -> Result<Key> {
+fn choose_copy(client: Client, asked: &Adopt, data: &Data, volume: &Value) -> Result<Key> {
     let name = &data.directory;
     let spec = &volume["spec"];
     let annotations = &volume["metadata"]["annotations"];
@@ -131,18 +132,18 @@ fn choose_copy(api: Api, asked: &Adopt, data: &Data, volume: &Value) -> Result<K
         let own = Key::new(CLAIM, part("namespace"), part("name"));
         let is_same_claim = asked.claim.as_ref().is_none_or(|text| claim_key(text) == own);
         ensure!(is_same_claim, "volume {name} belongs to claim {}/{}", own.namespace, own.name);
-        api.patch(&key, &patch)?;
+        client.patch_object(&key, &patch)?;
         return Ok(own);
     }
-    let claim = new_claim_key(api, asked, data)?;
-    api.check(CLAIM, &claim_for(&claim, volume))?;
+    let claim = new_claim_key(client, asked, data)?;
+    client.check_object(CLAIM, &claim_for(&claim, volume), MANAGER)?;
     // Another claim may be bound at this moment.
     patch["metadata"]["resourceVersion"] = volume["metadata"]["resourceVersion"].clone();
     patch["spec"] = json!({"claimRef": reference_to(&claim), "persistentVolumeReclaimPolicy": "Retain"});
     patch["spec"]["claimRef"]["uid"] = Value::Null;
     patch["spec"]["claimRef"]["resourceVersion"] = Value::Null;
-    api.patch(&key, &patch)?;
-    create_claim(api, &claim, volume)?;
+    client.patch_object(&key, &patch)?;
+    create_claim(client, &claim, volume)?;
     Ok(claim)
 }
 
@@ -152,16 +153,18 @@ fn claim_key(text: &str) -> Key {
 }
 
 /// A claim that exists will do only if it names this volume, as after the loss of the volume's object.
-fn new_claim_key(api: Api, asked: &Adopt, data: &Data) -> Result<Key> {
+fn new_claim_key(client: Client, asked: &Adopt, data: &Data) -> Result<Key> {
     let text = asked.claim.as_ref().or(data.of.as_ref()).context("its claim is unknown; name one with --claim")?;
     let key = claim_key(text);
-    let is_free = api.get(&key)?.is_none_or(|claim| claim["spec"]["volumeName"] == *data.directory);
+    let is_free = client.object(&key)?.is_none_or(|claim| claim["spec"]["volumeName"] == *data.directory);
     ensure!(is_free, "claim {text} exists; name another with --claim, or scale its workload to 0 and delete it");
     Ok(key)
 }
 
-fn create_claim(api: Api, key: &Key, volume: &Value) -> Result<()> {
-    api.create(CLAIM, &claim_for(key, volume)).context("the volume is reserved, but its claim was refused")?;
+fn create_claim(client: Client, key: &Key, volume: &Value) -> Result<()> {
+    client
+        .create_object(CLAIM, &claim_for(key, volume), MANAGER)
+        .context("the volume is reserved, but its claim was refused")?;
     Ok(())
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::Result;
 use serde::Serialize;
 use stead_api::Object;
-use stead_client::client;
+use stead_client::Client;
 use stead_control::facts::state::is_node_ready;
 use stead_control::names::{DIRECTORY_PROVISIONER, NODE, SNAPSHOT_CONTENT, VOLUME};
 use stead_host::holdings::{Form, Holding};
@@ -16,7 +16,6 @@ use stead_kinds::persistentvolume::{directory, moves, nfs};
 use stead_node::node_of_directory;
 use stead_store::Snapshot;
 
-use crate::commands::restore::api::Api;
 use crate::terminal::table::Table;
 use crate::{complain, tell};
 
@@ -62,10 +61,10 @@ pub struct Listing {
 
 /// The data of a node that is not asked is listed as unconfirmed.
 pub fn of_nodes(data_dir: &Path, is_asked: impl Fn(&str) -> bool) -> Result<Listing> {
-    let api = Api { data_dir };
+    let client = Client::new(data_dir);
     let mut values = Vec::new();
     for kind in [NODE, VOLUME, SNAPSHOT_CONTENT] {
-        values.extend(api.list(kind, "")?.into_iter().map(|value| (kind.to_owned(), value)));
+        values.extend(client.objects(kind, "")?.into_iter().map(|value| (kind.to_owned(), value)));
     }
     let objects = stead_backup_format::inventory::snapshot_of(&values)?;
     let mut listed = BTreeMap::new();
@@ -83,7 +82,7 @@ pub fn of_nodes(data_dir: &Path, is_asked: impl Fn(&str) -> bool) -> Result<List
 
 fn ask(data_dir: &Path, node: &Object) -> Result<Vec<Holding>> {
     anyhow::ensure!(is_node_ready(&node.view()), "it is not ready");
-    let answer = client::get(data_dir, &format!("/api/v1/nodes/{}/proxy/volumes", node.key.name))?;
+    let answer = Client::new(data_dir).get(&format!("/api/v1/nodes/{}/proxy/volumes", node.key.name))?;
     Ok(serde_json::from_slice(&answer.to_bytes())?)
 }
 

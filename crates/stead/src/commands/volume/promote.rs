@@ -4,8 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use stead_cli::flags::Promote;
-use stead_client::client;
-use stead_client::client::encoded;
+use stead_client::{Client, encoded};
 use stead_json::json;
 use stead_kinds::machine::FENCED;
 use stead_kinds::persistentvolume::replicas::{Promotion, RECORD, Replicas};
@@ -15,13 +14,14 @@ use crate::terminal::confirm::Consent;
 
 pub fn run(asked: &Promote) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
+    let client = Client::new(data_dir);
     let node = &asked.node;
     let (namespace, name) = asked.claim.split_once('/').unwrap_or((&asked.namespace, &asked.claim));
     let claims = format!("/api/v1/namespaces/{}/persistentvolumeclaims", encoded(namespace));
-    let claim = client::get(data_dir, &format!("{claims}/{}", encoded(name)))?;
+    let claim = client.get(&format!("{claims}/{}", encoded(name)))?;
     let volume_name = claim["spec"]["volumeName"].as_str().with_context(|| format!("claim {name} is not bound"))?;
     let path = format!("/api/v1/persistentvolumes/{}", encoded(volume_name));
-    let volume = client::get(data_dir, &path)?;
+    let volume = client.get(&path)?;
     // A tenant can write any volumeName into a claim.
     ensure!(volume["spec"]["claimRef"]["uid"] == claim["metadata"]["uid"], "claim {name} is not bound");
     let record = volume["metadata"]["annotations"][RECORD].as_str().and_then(Replicas::parse);
@@ -40,18 +40,14 @@ pub fn run(asked: &Promote) -> Result<()> {
     );
     let version = &volume["metadata"]["resourceVersion"];
     let patch = json!({"metadata": {"resourceVersion": version, "annotations": {RECORD: next.text()}}});
-    client::accepted(client::request(data_dir, "PATCH", &path, "application/merge-patch+json", &patch.to_string())?)?;
+    client.patch(&path, &patch)?;
     tell!("{namespace}/{name} goes on with the replica on {node}; `stead status` shows its state");
     Ok(())
 }
 
 /// Whether no pod with a fence can be running on a node.
 fn is_gone(data_dir: &Path, name: &str) -> Result<bool> {
-    let (code, node) = client::request(data_dir, "GET", &format!("/api/v1/nodes/{}", encoded(name)), "", "")?;
-    if code == 404 {
-        return Ok(true);
-    }
-    let node = client::accepted((code, node))?;
+    let Some(node) = Client::new(data_dir).find(&format!("/api/v1/nodes/{}", encoded(name)))? else { return Ok(true) };
     let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
     let mut taints = node["spec"]["taints"].as_array().into_iter().flatten();
     Ok(!conditions.any(|one| one["type"] == "Ready" && one["status"] == "True")

@@ -3,9 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
-use stead_client::client;
-use stead_client::client::encoded;
+use anyhow::{Context, Result, bail};
+use stead_client::{Client, Error, encoded};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::moves::{Move, MoveSpec, Phase};
 
@@ -16,12 +15,13 @@ const POLL: Duration = Duration::from_millis(250);
 
 /// The move that is under way goes on if this command is interrupted.
 pub fn run(data_dir: &Path, namespace: &str, name: Option<&str>) -> Result<()> {
+    let client = Client::new(data_dir);
     let path = format!("/apis/apps/v1/namespaces/{}/statefulsets", encoded(namespace));
     let sets = match name {
-        Some(name) => vec![client::get(data_dir, &format!("{path}/{}", encoded(name)))?],
-        None => items(&client::get(data_dir, &path)?["items"]).cloned().collect(),
+        Some(name) => vec![client.get(&format!("{path}/{}", encoded(name)))?],
+        None => client.list(&path)?,
     };
-    let pods = client::get(data_dir, &format!("/api/v1/namespaces/{}/pods", encoded(namespace)))?;
+    let pods = client.get(&format!("/api/v1/namespaces/{}/pods", encoded(namespace)))?;
     let mut moved = 0;
     for set in &sets {
         // The highest ordinals go first, because the first replica of many sets is their primary.
@@ -59,18 +59,21 @@ fn is_owned(pod: &Value, set: &Value) -> bool {
 
 /// Creates a move, prints what it waits for, and returns its last status.
 fn carry_out(data_dir: &Path, pod: &str, spec: &MoveSpec) -> Result<Move> {
+    let client = Client::new(data_dir);
     let object = spec.object(json!({"generateName": "rebalance-"}));
-    let (code, made) = client::request(data_dir, "POST", MOVES, "application/json", &object.to_string())?;
-    let Some(name) = made["metadata"]["name"].as_str().filter(|_| code == 201) else {
-        bail!("{}", made["message"].as_str().unwrap_or("the server refused"));
-    };
+    let made = client.create(MOVES, &object)?;
+    let name = made["metadata"]["name"].as_str().context("the move has no name")?;
     let path = format!("{MOVES}/{name}");
     let mut shown = Move::default();
     loop {
-        let state = Move::of_value(&client::get(data_dir, &path)?);
+        let state = Move::of_value(&client.get(&path)?);
         if state.end_time.is_some() {
             if state.phase == Phase::Skipped {
-                client::request(data_dir, "DELETE", &path, "", "")?;
+                match client.delete(&path) {
+                    // A skipped move that stays does no harm.
+                    Err(Error::Refused(_)) => {}
+                    deleted => deleted?,
+                }
             }
             return Ok(state);
         }
