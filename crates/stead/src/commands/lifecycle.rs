@@ -18,15 +18,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use stead_cli::flags::{Contents, Down, Up};
 use stead_client::kubeconfig::Merged;
-use stead_client::{client, kubeconfig, profile};
+use stead_client::routes::down::Containers;
+use stead_client::settings::{Running, Settings};
+use stead_client::{Client, Error, kubeconfig, profile, rights};
 use stead_io::etcd_status;
 
+use crate::terminal::progress;
 use crate::{complain, tell};
 
 /// How long the server may take to exit after it confirmed the stop.
 const STOP_SECONDS_MAX: u64 = 120;
 /// The grace period for containers whose data is about to be deleted.
-const DELETE_GRACE_SECONDS: u64 = 10;
+const DELETE_GRACE: Duration = Duration::from_secs(10);
 /// Has a directory for each cluster with containers, mounts or interfaces on this machine.
 const RUN_DIR: &str = "/run/stead";
 /// What `stead server --stop` prints when it found nothing to stop.
@@ -44,20 +47,21 @@ const LAST_LINES_WAIT: Duration = Duration::from_secs(10);
 pub fn up(up: &Up) -> Result<Merged> {
     let begun = Instant::now();
     let data_dir = up.cluster.data_dir.as_path();
+    let client = Client::new(data_dir);
     up.minikube.notes.iter().for_each(|note| complain!("stead: {note}"));
     if up.server.wants_ha()
-        && client::is_up(data_dir)
+        && client.is_up()
         && description(data_dir)["etcd"].is_null()
-        && !stead_client::rights::is_foreign(data_dir)
-        && !stead_client::settings::Running::of(data_dir)?.is_service
+        && !rights::is_foreign(data_dir)
+        && !Running::of(data_dir)?.is_service
     {
         in_force::understood(&up.server.words())?;
         restart_around(data_dir, &up.server.words(), || Ok(()))?;
         tell!("the objects are in etcd now; no pod was stopped");
     }
-    if client::is_up(data_dir) {
+    if client.is_up() {
         let waiting = why_waiting(data_dir);
-        let running = match stead_client::rights::is_foreign(data_dir) {
+        let running = match rights::is_foreign(data_dir) {
             true => kubeconfig::access::find(None, data_dir).map(|known| Merged {
                 context: known.context,
                 server: known.server,
@@ -104,17 +108,17 @@ pub fn up(up: &Up) -> Result<Merged> {
 
 /// `stead status` repeats these.
 pub fn warn_of_rootless_limits(data_dir: &Path) {
-    let status = client::get(data_dir, "/-/status").unwrap_or_default();
-    for note in status["notes"].as_array().into_iter().flatten().filter(|note| note[0] == "rootless") {
-        complain!("stead: {}", note[1].as_str().unwrap_or_default());
+    let status = Client::new(data_dir).status().unwrap_or_default();
+    for (_, text) in status.notes.iter().filter(|(subject, _)| subject == "rootless") {
+        complain!("stead: {text}");
     }
 }
 
 /// Why a server that has started does not serve.
 pub fn why_waiting(data_dir: &Path) -> Option<String> {
-    let status = client::get(data_dir, "/-/status").ok()?;
-    let has_lost_quorum = status["etcd"]["members"].as_array().is_some_and(Vec::is_empty);
-    status["trouble"].as_str().filter(|_| status["waiting"] == true || has_lost_quorum).map(str::to_owned)
+    let status = Client::new(data_dir).status().ok()?;
+    let has_lost_quorum = status.etcd.is_some_and(|etcd| etcd.members.is_empty());
+    status.trouble.filter(|_| status.is_waiting || has_lost_quorum)
 }
 
 /// Enables the addons, applies the manifests and waits, as far as the flags ask for it.
@@ -164,18 +168,17 @@ fn description(data_dir: &Path) -> stead_json::Value {
 pub fn up_as_node(up: &Up) -> Result<()> {
     anyhow::ensure!(up.contents == Contents::default(), "--apply and --wait are for the server");
     let data_dir = &up.cluster.data_dir;
-    if !client::is_up(data_dir) {
+    let client = Client::new(data_dir);
+    if !client.is_up() {
         start(up)?;
     } else if let Some(differences) = in_force::look(up)? {
         complain!("stead: {differences}");
     }
-    let own = client::get(data_dir, "/-/status")?;
-    tell!(
-        "stead is up: node {} of {}",
-        own["node"].as_str().unwrap_or_default(),
-        own["server"].as_str().unwrap_or_default()
-    );
-    own["trouble"].as_str().into_iter().for_each(|trouble| complain!("stead: {trouble}"));
+    let own = client.status()?;
+    tell!("stead is up: node {} of {}", own.node.unwrap_or_default(), own.server);
+    if let Some(trouble) = own.trouble {
+        complain!("stead: {trouble}");
+    }
     super::doctor::paths::warn(data_dir);
     Ok(())
 }
@@ -207,10 +210,8 @@ pub fn restart(up: &Up) -> Result<()> {
 /// Does some work while the server is down and its containers run, and starts it as before, with more flags. If the
 /// work or those flags fail, a server that ran is started without them.
 pub fn restart_around(data_dir: &Path, more: &[String], work: impl FnOnce() -> Result<()>) -> Result<()> {
-    let (running, none) = (
-        client::is_up(data_dir).then(|| stead_client::settings::Running::of(data_dir)).transpose()?,
-        stead_client::settings::Settings::new(),
-    );
+    let running = Client::new(data_dir).is_up().then(|| Running::of(data_dir)).transpose()?;
+    let none = Settings::new();
     let kept: Vec<String> = running
         .iter()
         .flat_map(|running| running.passing(&none))
@@ -235,19 +236,20 @@ pub fn restart_around(data_dir: &Path, more: &[String], work: impl FnOnce() -> R
 
 /// Takes a running server with `--ha` out of a cluster that has other servers and a quorum. Returns whether it was one.
 pub fn leave_servers(data_dir: &Path) -> Result<bool> {
-    let status = client::get(data_dir, "/-/status")?;
-    let etcd: etcd_status::Status = stead_json::from_value(status["etcd"].clone()).unwrap_or_default();
-    let has_others = etcd.members.iter().any(|member| !member.is_own && member.votes())
-        && status["servers"][1].is_object()
-        && status["trouble"].is_null();
-    let Some(node) = status["settings"]["--node-name"].as_str().filter(|_| has_others) else {
-        if etcd.members.len() != 1 {
+    let client = Client::new(data_dir);
+    let status = client.status()?;
+    let members = status.etcd_members();
+    let has_others = members.iter().any(|member| !member.is_own && member.votes())
+        && status.servers.as_ref().is_some_and(|servers| servers.len() > 1)
+        && status.trouble.is_none();
+    let Some(node) = status.setting("--node-name").filter(|_| has_others) else {
+        if members.len() != 1 {
             refuse_unfinished_departure(data_dir)?;
         }
         return Ok(false);
     };
     fs::write(data_dir.join(UNFINISHED_DEPARTURE), "")?;
-    client::accepted(client::request(data_dir, "DELETE", &format!("/api/v1/nodes/{node}"), "", "")?)?;
+    client.delete(&format!("/api/v1/nodes/{node}"))?;
     wait_gone(data_dir)?;
     refuse_unfinished_departure(data_dir)?;
     abandon_departure(data_dir);
@@ -339,23 +341,13 @@ fn last_words(server: &mut Child) -> Option<String> {
     (!lines.is_empty()).then(|| lines.join(" "))
 }
 
-/// What happens to the containers when the server stops.
-#[derive(Clone, Copy)]
-enum Containers {
-    Keep,
-    /// Each pod has its own grace period, but no longer than these seconds.
-    Stop {
-        within_seconds: Option<u64>,
-    },
-}
-
 /// Stops the server, and the containers unless they are kept. If no server runs, it stops the containers that one left
 /// behind.
 pub fn down(down: &Down) -> Result<()> {
     let data_dir = down.cluster.data_dir.as_path();
     let containers = match down.keep_containers {
         true => Containers::Keep,
-        false => Containers::Stop { within_seconds: down.grace_period },
+        false => Containers::Stop { within: down.grace_period.map(Duration::from_secs) },
     };
     // A cluster whose store was lost may still have containers.
     if !["cluster.json", "store"].iter().any(|part| data_dir.join(part).exists()) {
@@ -364,10 +356,10 @@ pub fn down(down: &Down) -> Result<()> {
     }
     abandon_departure(data_dir);
     let begun = Instant::now();
-    if !client::is_up(data_dir) {
+    if !Client::new(data_dir).is_up() {
         let was_running = match containers {
-            Containers::Stop { within_seconds } if has_remains(data_dir) || has_mounted_disk(data_dir) => {
-                stop_remains(data_dir, within_seconds)?
+            Containers::Stop { .. } if has_remains(data_dir) || has_mounted_disk(data_dir) => {
+                stop_remains(data_dir, down.grace_period)?
             }
             _ => false,
         };
@@ -384,7 +376,7 @@ pub fn down(down: &Down) -> Result<()> {
         Containers::Keep => "its containers run on",
         Containers::Stop { .. } => "its data is kept",
     };
-    crate::terminal::progress::during("stopping", |_| end_server(data_dir, containers))?;
+    progress::during("stopping", |_| end_server(data_dir, containers))?;
     // The disk is free only now that the server has exited.
     if !down.keep_containers && has_mounted_disk(data_dir) {
         stop_remains(data_dir, down.grace_period)?;
@@ -395,8 +387,8 @@ pub fn down(down: &Down) -> Result<()> {
 
 /// Stops the process and its pods, and prints nothing about a later start.
 pub fn stop(data_dir: &Path, within_seconds: Option<u64>) -> Result<()> {
-    if client::is_up(data_dir) {
-        end_server(data_dir, Containers::Stop { within_seconds })
+    if Client::new(data_dir).is_up() {
+        end_server(data_dir, Containers::Stop { within: within_seconds.map(Duration::from_secs) })
     } else {
         stop_remains(data_dir, within_seconds).map(drop)
     }
@@ -404,14 +396,9 @@ pub fn stop(data_dir: &Path, within_seconds: Option<u64>) -> Result<()> {
 
 /// Asks a running server to stop, and waits until its process has exited.
 fn end_server(data_dir: &Path, containers: Containers) -> Result<()> {
-    let path = match containers {
-        Containers::Keep => "/-/down?keepContainers=true".to_owned(),
-        Containers::Stop { within_seconds: None } => "/-/down".to_owned(),
-        Containers::Stop { within_seconds: Some(n) } => format!("/-/down?gracePeriodSeconds={n}"),
-    };
-    let (code, answer) = client::request(data_dir, "POST", &path, "", "")?;
-    if code != 200 {
-        bail!("the server did not stop cleanly: {}", answer["message"].as_str().unwrap_or("no reason given"));
+    match Client::new(data_dir).down(containers) {
+        Err(Error::Refused(why)) => bail!("the server did not stop cleanly: {why}"),
+        stopped => stopped?,
     }
     wait_gone(data_dir)
 }
@@ -478,11 +465,11 @@ pub fn delete(data_dir: &Path, config: Option<&Path>) -> Result<()> {
         return Ok(());
     }
     let cannot_leave = "this server cannot leave; to delete it all the same, run `stead down` first";
-    if !client::is_up(data_dir) {
+    if !Client::new(data_dir).is_up() {
         refuse_unfinished_departure(data_dir).context(cannot_leave)?;
     } else if !leave_servers(data_dir).context(cannot_leave)? {
         let begun = Instant::now();
-        end_server(data_dir, Containers::Stop { within_seconds: Some(DELETE_GRACE_SECONDS) })?;
+        end_server(data_dir, Containers::Stop { within: Some(DELETE_GRACE) })?;
         tell!("stead is down ({} ms)", begun.elapsed().as_millis());
     }
     let etcd = &description(data_dir)["etcd"];

@@ -1,7 +1,6 @@
 //! `stead status`: prints the state of the server, nodes, pods and StatefulSets, and problems that need attention.
 
 pub mod ordinals;
-pub mod problems;
 pub mod report;
 pub mod safety;
 pub mod volumes;
@@ -11,9 +10,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use stead_cli::flags::{Output, Status};
-use stead_client::client;
-use stead_io::etcd_status;
+use jiff::Timestamp;
+use stead_cli::flags::{self, Output};
+use stead_client::Client;
+use stead_client::routes::status::{Machine, RetainedBackup, RunningServer, Status};
 use stead_io::etcd_status::lack_of_spare;
 use stead_json::Value;
 
@@ -26,7 +26,7 @@ const WATCH_PAUSE: Duration = Duration::from_millis(500);
 const PODS_SHOWN_MAX: usize = 20;
 const SUBJECTS_SHOWN_MAX: usize = 10;
 
-pub fn run(asked: &Status) -> Result<()> {
+pub fn run(asked: &flags::Status) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
     if asked.watch {
         watch(asked);
@@ -40,7 +40,16 @@ pub fn run(asked: &Status) -> Result<()> {
             picture.problems
         }
     };
-    if asked.check { problems::check(count) } else { Ok(()) }
+    if asked.check { check(count) } else { Ok(()) }
+}
+
+/// The outcome of `stead status --check`.
+fn check(count: usize) -> Result<()> {
+    match count {
+        0 => Ok(()),
+        1 => bail!("1 problem needs attention"),
+        _ => bail!("{count} problems need attention"),
+    }
 }
 
 struct Picture {
@@ -50,8 +59,8 @@ struct Picture {
 
 impl Picture {
     /// Adds a line `problem` for each problem that has none yet.
-    fn new(mut lines: Vec<String>, own: &Value, findings: usize) -> Picture {
-        let problems = problems::of_status(own);
+    fn new(mut lines: Vec<String>, own: &Status, findings: usize) -> Picture {
+        let problems = own.all_problems();
         let is_problem = |line: &&String| line.starts_with("problem ");
         let told: String = lines.iter().filter(is_problem).map(String::as_str).collect();
         for problem in problems.iter().filter(|problem| !told.contains(&problem.text)) {
@@ -67,14 +76,14 @@ impl Picture {
 }
 
 /// Goes on while the cluster is down. Ends when nobody reads the output any more.
-fn watch(asked: &Status) {
+fn watch(asked: &flags::Status) {
     let (data_dir, mut out, mut last) = (&asked.cluster.data_dir, std::io::stdout(), String::new());
     let redraws = out.is_terminal() && asked.output.is_none();
     loop {
         let begun = Instant::now();
         // Uptime and memory are no news.
         let (text, news) = if asked.output.is_some() {
-            let report = report::of(data_dir).unwrap_or_else(|_| report::not_up(data_dir));
+            let report = report::of(data_dir).map_or_else(|_| report::not_up(data_dir), |report| report.document);
             (
                 report.to_string(),
                 ["state", "trouble", "nodes", "pods", "statefulSets", "backups", "findings", "problems"]
@@ -115,8 +124,9 @@ fn pod_lines(namespace: &str, mut pods: Vec<Ordinal>, lines: &mut Vec<String>) {
 }
 
 fn picture(data_dir: &Path) -> Result<Picture> {
+    let client = Client::new(data_dir);
     let mut lines = Vec::new();
-    if !client::is_up(data_dir) {
+    if !client.is_up() {
         match super::lifecycle::has_cluster(data_dir) {
             true => bail!(
                 "the cluster in {} is down; `stead up` starts it, and `stead recover` helps if that fails",
@@ -125,51 +135,39 @@ fn picture(data_dir: &Path) -> Result<Picture> {
             false => bail!("there is no cluster in {}; `stead up` makes one", data_dir.display()),
         }
     }
-    let own = client::get(data_dir, problems::STATUS)?;
-    if own["waiting"] == true {
-        lines.push(format!("stead     pid {}, {}", own["pid"], own["trouble"].as_str().unwrap_or_default()));
+    let own = client.status_with_problems()?;
+    if own.is_waiting {
+        lines.push(format!("stead     pid {}, {}", own.pid, own.trouble.as_deref().unwrap_or_default()));
         return Ok(Picture::new(lines, &own, 0));
     }
-    lines.push(format!(
-        "stead     up {} at {}, pid {}, {} MB",
-        own["uptime"].as_str().unwrap_or_default(),
-        own["server"].as_str().unwrap_or_default(),
-        own["pid"],
-        own["memoryMegabytes"]
-    ));
+    lines.push(format!("stead     up {} at {}, pid {}, {} MB", own.uptime, own.server, own.pid, own.memory_megabytes));
     lines.push(format!("data      {}", data_dir.display()));
-    if let Some(trouble) = own["trouble"].as_str() {
+    if let Some(trouble) = own.trouble.as_deref() {
         lines.push(format!("trouble   {trouble}"));
         lines.push("          the lines below may be outdated".into());
     }
     if let Some(paused) = pause::paused(&own) {
         lines.push(format!("paused    {paused}"));
     }
-    if let Some(list) = own["settings"]["--controllers"].as_str().filter(|list| *list != "*") {
+    if let Some(list) = own.setting("--controllers").filter(|list| *list != "*") {
         lines.push(format!("runs      --controllers {list}"));
     }
     for line in firewall(data_dir).lines() {
         lines.push(format!("firewall  {line}"));
     }
-    for server in own["servers"].as_array().into_iter().flatten() {
-        let [name, address] = ["name", "address"].map(|field| server[field].as_str().unwrap_or_default());
-        lines.push(format!(
-            "server    {name} at {address}: {}",
-            if server["leader"] == true { "leads" } else { "follows" }
-        ));
+    for RunningServer { name, address, is_leader } in own.servers.iter().flatten() {
+        lines.push(format!("server    {name} at {address}: {}", if *is_leader { "leads" } else { "follows" }));
     }
-    for machine in own["machines"].as_array().into_iter().flatten() {
-        let [name, address, route] =
-            ["name", "address", "route"].map(|field| machine[field].as_str().unwrap_or_default());
+    for Machine { name, address, route } in &own.machines {
         lines.push(format!("machine   {name} at {address}: {route}"));
     }
     lines.extend(site_lines(&own));
-    if let Some(node) = own["node"].as_str() {
+    if let Some(node) = own.node.as_deref() {
         lines.push(format!("joined    as node {node}"));
         return Ok(Picture::new(lines, &own, 0));
     }
     // Without etcd a server can still show what it saw last.
-    let list = |path: &str| client::get(data_dir, &format!("{path}?resourceVersion=0"));
+    let list = |path: &str| client.get(&format!("{path}?resourceVersion=0"));
     let nodes = list("/api/v1/nodes")?;
     lines.push(format!("nodes     {}", summary(&nodes, ready_node)));
     for trouble in troubles(&nodes) {
@@ -178,7 +176,7 @@ fn picture(data_dir: &Path) -> Result<Picture> {
     let pods = list("/api/v1/pods")?;
     lines.push(format!("pods      {}", summary(&pods, ready_pod)));
     let sets = list("/apis/apps/v1/statefulsets")?;
-    let mut findings = super::why::all(data_dir)?;
+    let mut findings = client.findings()?;
     let finding_count = findings.len();
     for (set, ordinals) in ordinals::of_sets(&sets, &pods, &findings) {
         findings
@@ -194,21 +192,18 @@ fn picture(data_dir: &Path) -> Result<Picture> {
         pod_lines(meta["namespace"].as_str().unwrap_or_default(), ordinals, &mut lines);
     }
     lines.extend(volumes::status_lines(&volumes::of_claims(data_dir)?, &nodes));
-    lines.extend(safety::lines(&safety::all(data_dir)?, SUBJECTS_SHOWN_MAX));
+    lines.extend(safety::lines(&client.safety()?.items, SUBJECTS_SHOWN_MAX));
     lines.extend(backup_lines(&own));
     // The lines of the schedules have told these.
-    let told: Vec<&str> =
-        own["backups"].as_array().into_iter().flatten().filter_map(|one| one["trouble"].as_str()).collect();
+    let told: Vec<&str> = own.backups.iter().filter_map(|one| one.trouble.as_deref()).collect();
     findings.retain(|one| !one.kind.contains("Backup") || !told.iter().any(|why| one.what.ends_with(why)));
     lines.extend(super::why::lines(&findings));
     Ok(Picture::new(lines, &own, finding_count))
 }
 
 /// The members of etcd, the floating addresses, and what else the server has to say.
-fn site_lines(own: &Value) -> Vec<String> {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let items = |list: &Value| list.as_array().cloned().unwrap_or_default().to_vec();
-    let etcd: etcd_status::Status = stead_json::from_value(own["etcd"].clone()).unwrap_or_default();
+fn site_lines(own: &Status) -> Vec<String> {
+    let etcd = own.etcd.clone().unwrap_or_default();
     let mut lines = Vec::new();
     for member in &etcd.members {
         let address = member.address.map(|address| address.to_string()).unwrap_or_default();
@@ -221,29 +216,26 @@ fn site_lines(own: &Value) -> Vec<String> {
     for why in [etcd.trouble, etcd.maintenance].into_iter().flatten() {
         lines.push(format!("etcd      {why}"));
     }
-    lines.extend(items(&own["addresses"]).iter().map(|line| format!("address   {}", text(line))));
-    lines.extend(own["alerts"].as_str().map(|targets| format!("alerts    {targets}")));
-    lines.extend(items(&own["notes"]).iter().map(|note| format!("{:9} {}", text(&note[0]), text(&note[1]))));
+    lines.extend(own.addresses.iter().map(|line| format!("address   {line}")));
+    lines.extend(own.alerts.iter().flatten().map(|targets| format!("alerts    {targets}")));
+    lines.extend(own.notes.iter().map(|(subject, text)| format!("{subject:9} {text}")));
     lines
 }
 
-fn backup_lines(own: &Value) -> Vec<String> {
+fn backup_lines(own: &Status) -> Vec<String> {
     let mut lines = Vec::new();
-    for one in own["backups"].as_array().into_iter().flatten() {
-        let [namespace, name] = ["namespace", "name"].map(|field| one[field].as_str().unwrap_or_default());
-        let name = if namespace.is_empty() { name.into() } else { format!("{namespace}/{name}") };
-        lines.push(format!("backups   {name}: last success {}", one["lastSuccess"].as_str().unwrap_or("never")));
-        lines.extend(one["trouble"].as_str().map(|why| format!("problem   {name}: {why}")));
-        if let Some(drills) = one.get("drills") {
-            let proven = drills["lastSuccess"].as_str().unwrap_or("never");
+    let shown = |time: Option<Timestamp>| time.map_or("never".into(), |time| time.to_string());
+    for one in &own.backups {
+        let name = if one.namespace.is_empty() { one.name.clone() } else { format!("{}/{}", one.namespace, one.name) };
+        lines.push(format!("backups   {name}: last success {}", shown(one.last_success)));
+        lines.extend(one.trouble.as_deref().map(|why| format!("problem   {name}: {why}")));
+        if let Some(drills) = &one.drills {
+            let proven = shown(drills.last_success);
             lines.push(format!("drills    {name}: last proven restore {proven}"));
-            lines
-                .extend(drills["trouble"].as_str().map(|why| format!("problem   {name}: the drill has failed: {why}")));
+            lines.extend(drills.trouble.iter().map(|why| format!("problem   {name}: the drill has failed: {why}")));
         }
     }
-    for one in own["retainedBackups"].as_array().into_iter().flatten() {
-        let [namespace, name, set, id] =
-            ["namespace", "name", "statefulSet", "id"].map(|field| one[field].as_str().unwrap_or_default());
+    for RetainedBackup { namespace, name, stateful_set: set, id } in &own.retained_backups {
         lines.push(format!("retained  SetBackup {namespace}/{name}: {{statefulSet: {set}, retainedFrom: {id}}}"));
     }
     lines

@@ -3,65 +3,25 @@
 mod log;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use serde::{Deserialize, Serialize};
 use stead_cli::flags::Why;
-use stead_client::{client, kubeconfig};
+use stead_client::routes::findings::{Explanation, Finding};
+use stead_client::{Client, kubeconfig};
 
 use crate::tell;
 
 /// The pods of a workload mostly have the same finding.
 const SHOWN_OF_WORKLOAD_MAX: usize = 3;
 
-#[derive(Clone, Serialize, Deserialize)]
-pub struct Finding {
-    pub kind: String,
-    pub namespace: String,
-    pub name: String,
-    pub uids: Vec<String>,
-    pub what: String,
-    pub next: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub log: Option<log::Log>,
+fn cause(finding: &Finding) -> String {
+    let name = format!("{}/{}", finding.namespace, finding.name);
+    printable(&format!("{} {} {}", finding.kind, name.trim_start_matches('/'), finding.what))
 }
 
-/// A server of an earlier release sends only the items.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-struct Explanation {
-    items: Vec<Finding>,
-    notes: Vec<Finding>,
-    paths: Vec<RequestPath>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct RequestPath {
-    service: String,
-    steps: Vec<Step>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Step {
-    name: String,
-    outcome: String,
-    detail: String,
-}
-
-impl Finding {
-    pub fn full_name(&self) -> String {
-        format!("{}/{}", self.namespace, self.name).trim_start_matches('/').into()
-    }
-
-    fn cause(&self) -> String {
-        printable(&format!("{} {} {}", self.kind, self.full_name(), self.what))
-    }
-
-    fn print_log(&self) {
-        for line in self.log.iter().flat_map(|log| &log.lines) {
-            tell!("  | {}", printable(line));
-        }
+fn print_log(finding: &Finding) {
+    for line in finding.log.iter().flat_map(|log| &log.lines) {
+        tell!("  | {}", printable(line));
     }
 }
 
@@ -70,17 +30,9 @@ fn printable(text: &str) -> String {
     text.replace(char::is_control, " ")
 }
 
-pub fn all(data_dir: &Path) -> Result<Vec<Finding>> {
-    match client::request(data_dir, "GET", "/-/findings", "", "")? {
-        // A server of an earlier release.
-        (404, _) => Ok(Vec::new()),
-        answer => Ok(stead_json::from_value(client::accepted(answer)?["items"].clone())?),
-    }
-}
-
 pub fn lines(all: &[Finding]) -> Vec<String> {
     let shown = shown(all);
-    let sentences = shown.iter().map(|&index| format!("{}; {}", all[index].cause(), printable(&all[index].next)));
+    let sentences = shown.iter().map(|&index| format!("{}; {}", cause(&all[index]), printable(&all[index].next)));
     sentences.chain(omitted(all.len() - shown.len())).map(|line| format!("problem   {line}")).collect()
 }
 
@@ -107,9 +59,7 @@ pub fn why(asked: &Why) -> Result<()> {
     let object = asked.object.join("/");
     let (kind, name) = object.split_once('/').with_context(|| format!("name the kind, too: stead why pod/{object}"))?;
     let namespace = asked.namespace.clone().or_else(|| Some(kubeconfig::access::find(None, data_dir).ok()?.namespace));
-    let [kind, name, namespace] = [kind, name, namespace.as_deref().unwrap_or("default")].map(client::encoded);
-    let path = format!("/-/findings?namespace={namespace}&kind={kind}&name={name}&connect=true");
-    let mut answer: Explanation = stead_json::from_value(client::get(data_dir, &path)?)?;
+    let mut answer = Client::new(data_dir).explain(kind, namespace.as_deref().unwrap_or("default"), name)?;
     for list in [&mut answer.items, &mut answer.notes] {
         for index in shown(list) {
             log::attach(data_dir, &mut list[index]);
@@ -118,42 +68,40 @@ pub fn why(asked: &Why) -> Result<()> {
     super::doctor::paths::warn_of_known(data_dir);
     match asked.output {
         Some(_) => tell!("{:#}", stead_json::to_value(&answer)?),
-        None => answer.print(&object),
+        None => print(&answer, &object),
     }
     ensure!(answer.items.is_empty(), "{object} needs attention");
     Ok(())
 }
 
-impl Explanation {
-    fn print(&self, object: &str) {
-        if self.items.is_empty() && self.notes.is_empty() {
-            tell!("no fault is found in {object} or in what it needs; some show only after ten seconds");
-        } else if self.items.is_empty() {
-            tell!("nothing is known to be failing in {object} now");
-        }
-        let mut left = self.items.len() + self.notes.len();
-        for index in shown(&self.items) {
-            let finding = &self.items[index];
-            tell!("{}", finding.cause());
-            finding.print_log();
-            tell!("  next: {}", printable(&finding.next));
-            left -= 1;
-        }
-        for index in shown(&self.notes) {
-            let note = &self.notes[index];
-            tell!("note: {}", note.cause());
-            note.print_log();
-            tell!("  hint: {}", printable(&note.next));
-            left -= 1;
-        }
-        if let Some(line) = omitted(left) {
-            tell!("{line}");
-        }
-        for path in &self.paths {
-            tell!("path through the Service {}:", printable(&path.service));
-            for step in &path.steps {
-                tell!("  {:<11} {:<9} {}", step.name, step.outcome, printable(&step.detail));
-            }
+fn print(answer: &Explanation, object: &str) {
+    if answer.items.is_empty() && answer.notes.is_empty() {
+        tell!("no fault is found in {object} or in what it needs; some show only after ten seconds");
+    } else if answer.items.is_empty() {
+        tell!("nothing is known to be failing in {object} now");
+    }
+    let mut left = answer.items.len() + answer.notes.len();
+    for index in shown(&answer.items) {
+        let finding = &answer.items[index];
+        tell!("{}", cause(finding));
+        print_log(finding);
+        tell!("  next: {}", printable(&finding.next));
+        left -= 1;
+    }
+    for index in shown(&answer.notes) {
+        let note = &answer.notes[index];
+        tell!("note: {}", cause(note));
+        print_log(note);
+        tell!("  hint: {}", printable(&note.next));
+        left -= 1;
+    }
+    if let Some(line) = omitted(left) {
+        tell!("{line}");
+    }
+    for path in &answer.paths {
+        tell!("path through the Service {}:", printable(&path.service));
+        for step in &path.steps {
+            tell!("  {:<11} {:<9} {}", step.name, step.outcome, printable(&step.detail));
         }
     }
 }

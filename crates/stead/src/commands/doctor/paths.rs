@@ -1,17 +1,15 @@
 //! Has a machine probe the paths of its pods at once, for `stead up`, `join` and `doctor`.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
-use stead_client::client;
-use stead_client::routes::paths::{PROBLEM, ROUTE};
+use stead_client::Client;
+use stead_client::routes::network::{Faults, PATH_BROKEN};
 
-use crate::commands::status::problems;
 use crate::complain;
 
-/// The faults by step. `None` if nothing was probed: no node runs, or one of an earlier release.
-pub fn probe(data_dir: &Path) -> Option<BTreeMap<String, String>> {
-    stead_json::from_value(client::get(data_dir, ROUTE).ok()?).ok()
+/// `None` if nothing was probed: no node runs, or one of an earlier release.
+pub fn probe(data_dir: &Path) -> Option<Faults> {
+    Client::new(data_dir).probe_paths().ok()?
 }
 
 pub(crate) fn warn(data_dir: &Path) {
@@ -22,8 +20,8 @@ pub(crate) fn warn(data_dir: &Path) {
 
 /// For `stead why`, whose rules would blame a program. A user who may not read the status learns nothing.
 pub(crate) fn warn_of_known(data_dir: &Path) {
-    let status = client::get(data_dir, problems::STATUS).unwrap_or_default();
-    for problem in problems::of_status(&status).iter().filter(|problem| problem.name == PROBLEM) {
+    let status = Client::new(data_dir).status_with_problems().unwrap_or_default();
+    for problem in status.all_problems().iter().filter(|problem| problem.name == PATH_BROKEN) {
         complain!("stead: mend the network first, which may be the cause: {}", problem.line());
     }
 }

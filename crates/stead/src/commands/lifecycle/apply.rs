@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Error, Result, bail, ensure};
 use stead_api::document::{decode_text, parse_manifest};
-use stead_client::client;
+use stead_client::{Client, encoded};
 use stead_json::Value;
 
 use super::wait;
@@ -82,22 +82,23 @@ fn patiently(data_dir: &Path, object: &Value, timeout: Duration) -> Result<()> {
 /// Returns whether the object is new.
 pub fn send(data_dir: &Path, object: &Value) -> Result<bool> {
     let (kind, version) = (&object["kind"], &object["apiVersion"]);
-    let parts: Vec<String> = version.as_str().unwrap_or_default().split('/').map(client::encoded).collect();
+    let parts: Vec<String> = version.as_str().unwrap_or_default().split('/').map(encoded).collect();
     let api = format!("/{}/{}", if parts.len() == 1 { "api" } else { "apis" }, parts.join("/"));
-    let (_, served) = client::request(data_dir, "GET", &api, "", "")?;
+    let client = Client::new(data_dir);
+    let served = match client.get(&api) {
+        Err(stead_client::Error::Refused(_)) => Value::Null,
+        served => served?,
+    };
     let mut resources = served["resources"].as_array().into_iter().flatten().filter(|one| one["kind"] == *kind);
     let Some((resource, plural)) =
         resources.find_map(|one| Some((one, one["name"].as_str().filter(|name| !name.contains('/'))?)))
     else {
         bail!("no matches for kind {kind} in version {version}");
     };
-    let part = |field: &str| {
-        client::encoded(object["metadata"][field].as_str().filter(|text| !text.is_empty()).unwrap_or("default"))
-    };
+    let part =
+        |field: &str| encoded(object["metadata"][field].as_str().filter(|text| !text.is_empty()).unwrap_or("default"));
     let scope =
         if resource["namespaced"] == true { format!("/namespaces/{}", part("namespace")) } else { String::new() };
     let path = format!("{api}{scope}/{plural}/{}?fieldManager=stead&force=true&fieldValidation=Strict", part("name"));
-    let (code, answer) =
-        client::request(data_dir, "PATCH", &path, "application/apply-patch+yaml", &object.to_string())?;
-    client::accepted((code, answer)).map(|_| code == 201)
+    Ok(client.apply(&path, object)?)
 }

@@ -5,8 +5,8 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use stead_client::client;
 use stead_client::kubeconfig::owner;
+use stead_client::{Body, Client};
 use stead_json::Value;
 
 use crate::complain;
@@ -36,14 +36,11 @@ impl Container {
         }
     }
 
-    fn log(&self, data_dir: &Path, query: &str) -> Option<Box<dyn Read>> {
+    fn log(&self, data_dir: &Path, query: &str) -> Option<Body> {
         let Container { namespace, pod, name, .. } = self;
-        open(data_dir, &format!("/api/v1/namespaces/{namespace}/pods/{pod}/log?container={name}&{query}"))
+        let path = format!("/api/v1/namespaces/{namespace}/pods/{pod}/log?container={name}&{query}");
+        Client::new(data_dir).open(&path).ok()
     }
-}
-
-fn open(data_dir: &Path, path: &str) -> Option<Box<dyn Read>> {
-    client::open(data_dir, "GET", path, "", "").ok().filter(|answer| answer.code == 200).map(|answer| answer.body)
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
@@ -56,7 +53,7 @@ fn text(value: &Value) -> String {
 
 fn containers(data_dir: &Path) -> Result<Vec<Container>> {
     let mut all = Vec::new();
-    for pod in items(&client::get(data_dir, "/api/v1/pods")?["items"]) {
+    for pod in items(&Client::new(data_dir).get("/api/v1/pods")?["items"]) {
         let meta = &pod["metadata"];
         for status in items(&pod["status"]["initContainerStatuses"]).chain(items(&pod["status"]["containerStatuses"])) {
             let name = text(&status["name"]);
@@ -91,6 +88,7 @@ pub fn print_failed_logs(data_dir: &Path) {
 
 /// Writes the logs of the server and of all containers, the Events, and all other objects except Secrets.
 pub fn save(data_dir: &Path, directory: &Path) -> Result<()> {
+    let client = Client::new(data_dir);
     let keep = |name: &str, content: &mut dyn Read| {
         let path = owner::real(&std::path::absolute(directory.join(name))?);
         let create = || {
@@ -108,17 +106,17 @@ pub fn save(data_dir: &Path, directory: &Path) -> Result<()> {
             }
         }
     }
-    let groups = client::get(data_dir, "/apis")?;
+    let groups = client.get("/apis")?;
     let versions =
         items(&groups["groups"]).map(|group| format!("/apis/{}", text(&group["preferredVersion"]["groupVersion"])));
     for version in versions.chain(["/api/v1".to_owned()]) {
         // The server of an extension may be what has failed.
-        for resource in items(&client::get(data_dir, &version).unwrap_or_default()["resources"]) {
+        for resource in items(&client.get(&version).unwrap_or_default()["resources"]) {
             let plural = text(&resource["name"]);
             if plural == "secrets" || plural.contains('/') || !items(&resource["verbs"]).any(|verb| verb == "watch") {
                 continue;
             }
-            let list = client::get(data_dir, &format!("{version}/{plural}")).unwrap_or_default();
+            let list = client.get(&format!("{version}/{plural}")).unwrap_or_default();
             let group = version.strip_prefix("/apis/").and_then(|rest| rest.split('/').next());
             let name = group.map_or(plural.clone(), |group| format!("{plural}.{group}"));
             if list["items"][0].is_object() {

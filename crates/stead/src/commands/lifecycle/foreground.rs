@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use rustix::process::{self, Signal, WaitOptions};
 use stead_cli::flags::{Logs, Up};
-use stead_client::client;
+use stead_client::Client;
 
-use crate::commands::lifecycle;
+use crate::commands::{lifecycle, logs};
 use crate::signals::Signals;
 
 /// `stead reset` and `stead node add` replace the server.
@@ -23,12 +23,12 @@ pub fn run(up: &Up, start: impl FnOnce() -> Result<()>) -> Result<()> {
     let mut signals = Signals::catch()?;
     let logs = Logs { cluster: cluster.clone(), node: None, ingress: false, follow: true, length: 0 };
     start()?;
-    std::thread::spawn(move || crate::commands::logs::run(&logs));
+    std::thread::spawn(move || logs::run(&logs));
     while signals.wait() == Signal::CHILD {
         // The first process inherits the shims.
         while let Ok(Some(_)) = process::wait(WaitOptions::NOHANG) {}
         let begun = Instant::now();
-        while !client::is_up(&cluster.data_dir) {
+        while !Client::new(&cluster.data_dir).is_up() {
             ensure!(begun.elapsed() < ABSENCE_MAX, "the server has ended");
             std::thread::sleep(LOOK_PAUSE);
         }

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use jiff::Timestamp;
 use stead_cli::flags::{Wait, WaitFor};
-use stead_client::client;
+use stead_client::Client;
+use stead_client::routes::status::Status;
 use stead_json::Value;
 
 use crate::commands::status::condition;
@@ -45,7 +46,7 @@ pub fn as_asked(data_dir: &Path, asked: &Wait) -> Result<()> {
         }
         std::thread::sleep(PAUSE.max(look.elapsed() * 4));
     };
-    why::lines(&why::all(data_dir)?).iter().for_each(|line| complain!("{line}"));
+    why::lines(&Client::new(data_dir).findings()?).iter().for_each(|line| complain!("{line}"));
     super::evidence::print_failed_logs(data_dir);
     bail!(failure)
 }
@@ -66,24 +67,22 @@ fn has_just_started(pod: &Value) -> bool {
 }
 
 /// After a power cut, a pod's status says that it runs until its node has reported again.
-fn has_stale_status(pod: &Value, server: &Value) -> bool {
-    let since = server["containersSince"][pod["spec"]["nodeName"].as_str().unwrap_or_default()].as_i64();
+fn has_stale_status(pod: &Value, server: &Status) -> bool {
+    let since = server.containers_since.get(pod["spec"]["nodeName"].as_str().unwrap_or_default()).copied();
     condition(pod, "Ready") && starts(pod).any(|start| Some(start.as_second()) < since)
 }
 
 fn first_unready(data_dir: &Path, what: WaitFor) -> Result<Option<Unready>> {
-    let list =
-        |path: &str| client::get(data_dir, path).map(|list| list["items"].as_array().cloned().unwrap_or_default());
-    let server = client::get(data_dir, "/-/status")?;
-    let settings = &server["settings"];
+    let client = Client::new(data_dir);
+    let server = client.status()?;
     let expected: usize =
-        ["--nodes", "--fake-nodes"].iter().filter_map(|flag| settings[*flag].as_str()?.parse::<usize>().ok()).sum();
-    if list("/api/v1/nodes")?.iter().filter(|node| condition(node, "Ready")).count() < expected {
+        ["--nodes", "--fake-nodes"].iter().filter_map(|flag| server.setting(flag)?.parse::<usize>().ok()).sum();
+    if client.list::<Value>("/api/v1/nodes")?.iter().filter(|node| condition(node, "Ready")).count() < expected {
         return Ok(Some(Unready::Waiting("a node".into())));
     }
     for path in WORKLOADS.iter().filter(|_| what == WaitFor::Workloads) {
         let kind = path.rsplit('/').next().unwrap_or_default().trim_end_matches('s');
-        let mut all = list(path)?;
+        let mut all: Vec<Value> = client.list(path)?;
         all.retain(|one| one["metadata"]["deletionTimestamp"].is_null());
         let name_of = |object: &Value| {
             let [namespace, name] =

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use stead_client::routes::findings::Finding;
 use stead_json::Value;
-
-use crate::commands::why::Finding;
 
 #[derive(Serialize)]
 pub struct Ordinal<'a> {

@@ -6,50 +6,62 @@
 use std::path::Path;
 
 use anyhow::{Result, bail};
-use stead_client::client;
+use stead_client::Client;
+use stead_client::routes::status::Status;
 use stead_json::{Value, json};
 
-use super::{ordinals, problems};
+use super::ordinals;
+use crate::commands::lifecycle;
 use crate::tell;
+
+pub(crate) struct Report {
+    /// The status as the server wrote it, whatever its release, and what the command adds.
+    pub document: Value,
+    /// With the findings.
+    problems: usize,
+}
 
 /// Returns the number of problems.
 ///
 /// # Errors
 /// When the cluster is not up.
 pub fn run(data_dir: &Path) -> Result<usize> {
-    if !client::is_up(data_dir) {
+    if !Client::new(data_dir).is_up() {
         let report = not_up(data_dir);
         tell!("{report}");
         let state = report["state"].as_str().unwrap_or_default();
         bail!("the cluster in {} is {state}; `stead up` starts one", data_dir.display());
     }
     let report = of(data_dir)?;
-    tell!("{report:#}");
-    Ok(problems::of_status(&report).len() + report["findings"].as_array().map_or(0, |all| all.len()))
+    tell!("{:#}", report.document);
+    Ok(report.problems)
 }
 
 pub(crate) fn not_up(data_dir: &Path) -> Value {
-    let state = if crate::commands::lifecycle::has_cluster(data_dir) { "down" } else { "absent" };
+    let state = if lifecycle::has_cluster(data_dir) { "down" } else { "absent" };
     json!({"state": state, "dataDir": data_dir.to_string_lossy()})
 }
 
-pub(crate) fn of(data_dir: &Path) -> Result<Value> {
-    let mut report = client::get(data_dir, problems::STATUS)?;
-    report["problems"] = json!(problems::of_status(&report));
+pub(crate) fn of(data_dir: &Path) -> Result<Report> {
+    let client = Client::new(data_dir);
+    let mut report = client.status_document()?;
+    let status = Status::of(&report);
+    let problems = status.all_problems();
+    report["problems"] = json!(problems);
     report["state"] = json!("up");
     report["dataDir"] = json!(data_dir.to_string_lossy());
-    if report["node"].is_string() || report["waiting"] == true {
-        return Ok(report);
+    if status.node.is_some() || status.is_waiting {
+        return Ok(Report { document: report, problems: problems.len() });
     }
-    report["nodes"] = ready(&client::get(data_dir, "/api/v1/nodes?resourceVersion=0")?);
-    let pods = client::get(data_dir, "/api/v1/pods?resourceVersion=0")?;
+    report["nodes"] = ready(&client.get("/api/v1/nodes?resourceVersion=0")?);
+    let pods = client.get("/api/v1/pods?resourceVersion=0")?;
     report["pods"] = ready(&pods);
-    let sets = client::get(data_dir, "/apis/apps/v1/statefulsets?resourceVersion=0")?;
-    let findings = crate::commands::why::all(data_dir)?;
+    let sets = client.get("/apis/apps/v1/statefulsets?resourceVersion=0")?;
+    let findings = client.findings()?;
     report["findings"] = json!(findings);
-    report["safety"] = json!(super::safety::all(data_dir)?);
+    report["safety"] = json!(client.safety()?.items);
     report["statefulSets"] = ordinals::of_sets(&sets, &pods, &findings).into_iter().map(set).collect();
-    Ok(report)
+    Ok(Report { document: report, problems: problems.len() + findings.len() })
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {

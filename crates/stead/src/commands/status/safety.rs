@@ -1,21 +1,9 @@
 //! Prints what the sets and claims survive, for `stead status` and `stead volume list`.
 
-use std::path::Path;
-
-use anyhow::Result;
 use jiff::{SignedDuration, Timestamp};
-use stead_client::client;
 use stead_safety::{Outcome, Subject, Verdict};
 
 const STEPS_SHOWN_MAX: usize = 2;
-
-pub fn all(data_dir: &Path) -> Result<Vec<Subject>> {
-    match client::request(data_dir, "GET", "/-/safety", "", "")? {
-        // A user who may not list backups, or a server of an earlier release.
-        (403 | 404, _) => Ok(Vec::new()),
-        answer => Ok(stead_json::from_value(client::accepted(answer)?["items"].clone())?),
-    }
-}
 
 pub fn lines(all: &[Subject], shown_max: usize) -> Vec<String> {
     let now = stead_io::clock::now();

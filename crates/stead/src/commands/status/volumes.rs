@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use serde::Serialize;
-use stead_client::client;
+use stead_client::Client;
 use stead_json::Value;
 use stead_kinds::persistentvolume::SHARED_FROM;
 use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, LAST_BACKUP};
@@ -43,7 +43,7 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 }
 
 pub fn of_claims(data_dir: &Path) -> Result<Vec<Volume>> {
-    let list = |path: &str| client::get(data_dir, &format!("{path}?resourceVersion=0"));
+    let list = |path: &str| Client::new(data_dir).get(&format!("{path}?resourceVersion=0"));
     let (claims, volumes) = (list("/api/v1/persistentvolumeclaims")?, list("/api/v1/persistentvolumes")?);
     // A server of an earlier release does not know them.
     let moves: Vec<Move> =

@@ -3,11 +3,9 @@
 use std::io::Read;
 use std::path::Path;
 
-use anyhow::{Result, ensure};
-use serde::{Deserialize, Serialize};
-use stead_client::client;
-
-use super::Finding;
+use anyhow::{Result, bail};
+use stead_client::routes::findings::{Finding, Log};
+use stead_client::{Client, Error, encoded};
 
 const LINES_MAX: usize = 10;
 const LINE_LETTERS_MAX: usize = 400;
@@ -22,14 +20,6 @@ const REMEDIES: [(&str, &str); 3] = [
     ),
     ("exec format error", "use an image for this machine's architecture, or begin the script with #!/bin/sh"),
 ];
-
-#[derive(Clone, Serialize, Deserialize)]
-pub struct Log {
-    container: String,
-    previous: bool,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub lines: Vec<String>,
-}
 
 pub fn attach(data_dir: &Path, finding: &mut Finding) {
     let Some(log) = &mut finding.log else { return };
@@ -52,13 +42,14 @@ pub fn attach(data_dir: &Path, finding: &mut Finding) {
 }
 
 fn read(data_dir: &Path, namespace: &str, pod: &str, log: &Log) -> Result<Vec<String>> {
-    let container = client::encoded(&log.container);
+    let container = encoded(&log.container);
     let query = format!("container={container}&previous={}&tailLines={LINES_MAX}", log.previous);
-    let answer =
-        client::open(data_dir, "GET", &format!("/api/v1/namespaces/{namespace}/pods/{pod}/log?{query}"), "", "")?;
-    ensure!(answer.code != 403, "you may not read it");
-    ensure!(answer.code == 200, "the server answers with {}", answer.code);
+    let body = match Client::new(data_dir).open(&format!("/api/v1/namespaces/{namespace}/pods/{pod}/log?{query}")) {
+        Err(Error::Refused(status)) if status.code == 403 => bail!("you may not read it"),
+        Err(Error::Refused(status)) => bail!("the server answers with {}", status.code),
+        opened => opened?,
+    };
     let mut bytes = Vec::new();
-    answer.body.take(BYTES_MAX).read_to_end(&mut bytes)?;
+    body.take(BYTES_MAX).read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).lines().map(|line| line.chars().take(LINE_LETTERS_MAX).collect()).collect())
 }
