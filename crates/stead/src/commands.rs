@@ -42,7 +42,7 @@ use anyhow::Result;
 use stead_cli::Command;
 use stead_cli::flags::{Addons, Nodes, Profiles, Up, Volumes};
 use stead_client::rights::advise;
-use stead_client::{client, rights};
+use stead_client::{Client, rights};
 use stead_serve::recovery::rivals::refuse_second_cluster;
 
 use crate::tell;
@@ -126,7 +126,7 @@ fn start(up: &Up, as_server: fn(&Up) -> Result<()>) -> Result<()> {
     doctor::warn(&up.server);
     let data_dir = &up.cluster.data_dir;
     let start_process = || {
-        check_rights(data_dir, rights::is_foreign(data_dir) && !client::is_up(data_dir))?;
+        check_rights(data_dir, rights::is_foreign(data_dir) && !Client::new(data_dir).is_up())?;
         if lifecycle::has_joined(data_dir) { lifecycle::up_as_node(up) } else { as_server(up) }
     };
     if up.foreground {

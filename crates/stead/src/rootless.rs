@@ -5,13 +5,14 @@ use std::path::Path;
 use anyhow::{Result, bail};
 use stead_cli::Command;
 use stead_cli::flags::{Image, Volumes};
+use stead_client::Client;
 use stead_host::rootless::{self, Session};
 use stead_io::user;
 
 /// Has to run before any thread starts.
 pub fn prepare(command: &Command) -> Result<()> {
     let cluster = match command {
-        Command::Ssh(asked) if stead_client::client::is_up(&asked.cluster.data_dir) => {
+        Command::Ssh(asked) if Client::new(&asked.cluster.data_dir).is_up() => {
             return enter(&asked.cluster.data_dir);
         }
         Command::Up(asked) | Command::Try(asked) => return Ok(rootless::refuse_other_user(&asked.cluster.data_dir)?),

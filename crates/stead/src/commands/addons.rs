@@ -10,10 +10,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use stead_cli::flags::{Addons, Output};
-use stead_client::{client, profile};
+use stead_client::{Client, profile};
 use stead_json::{Value, json};
 
+use super::service::localhost;
 use crate::tell;
+use crate::terminal::out;
 use crate::terminal::table::Table;
 
 const STORAGE_CLASS: &str = "/apis/storage.k8s.io/v1/storageclasses/standard";
@@ -93,10 +95,11 @@ impl Addon {
     fn is_enabled(self, data_dir: &Path) -> Result<bool> {
         Ok(match self {
             Addon::Registry => registry_port(data_dir)?.is_some(),
-            Addon::DefaultStorageClass => find(data_dir, STORAGE_CLASS)?
+            Addon::DefaultStorageClass => Client::new(data_dir)
+                .find(STORAGE_CLASS)?
                 .is_some_and(|class| class["metadata"]["annotations"][IS_DEFAULT_CLASS] == "true"),
-            Addon::Ingress => find(data_dir, INGRESS_CLASS)?.is_some(),
-            Addon::MetricsServer => find(data_dir, METRICS)?.is_some(),
+            Addon::Ingress => Client::new(data_dir).find(INGRESS_CLASS)?.is_some(),
+            Addon::MetricsServer => Client::new(data_dir).find(METRICS)?.is_some(),
             Addon::WireGuard => wireguard::is_enabled(data_dir)?,
             // They are part of the binary.
             Addon::Dashboard
@@ -134,7 +137,7 @@ fn list(data_dir: &Path, output: Option<Output>) -> Result<()> {
     }
     match output {
         Some(Output::Json) => tell!("{report}"),
-        None => crate::terminal::out::text(format_args!("{table}")),
+        None => out::text(format_args!("{table}")),
     }
     Ok(())
 }
@@ -146,14 +149,16 @@ fn list(data_dir: &Path, output: Option<Output>) -> Result<()> {
 pub fn enable(data_dir: &Path, name: &str) -> Result<()> {
     let addon = Addon::of_name(name)?;
     match addon {
-        Addon::Dashboard => tell!("* To open it, run: stead dashboard{}", stead_client::profile::place(data_dir)),
+        Addon::Dashboard => tell!("* To open it, run: stead dashboard{}", profile::place(data_dir)),
         Addon::CsiHostpath => tell!("* Built in: claims of the class csi-hostpath-sc get volumes, with snapshots"),
         Addon::LocalPath => tell!("* Built in: claims of the class local-path get volumes"),
         Addon::MetalLb => tell!("* Built in: LoadBalancer Services get addresses from `stead up --load-balancer-cidr`"),
         Addon::VolumeSnapshots => tell!("* Built in: the kinds of snapshots and their controller"),
         _ => {}
     }
-    if matches!(addon, Addon::CsiHostpath | Addon::VolumeSnapshots) && find(data_dir, SNAPSHOT_CLASS)?.is_none() {
+    if matches!(addon, Addon::CsiHostpath | Addon::VolumeSnapshots)
+        && Client::new(data_dir).find(SNAPSHOT_CLASS)?.is_none()
+    {
         let class = json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshotClass",
             "metadata": {"name": "csi-hostpath-snapclass"}, "driver": "hostpath.csi.k8s.io", "deletionPolicy": "Delete"});
         apply(data_dir, SNAPSHOT_CLASS, &class)?;
@@ -168,7 +173,7 @@ pub fn enable(data_dir: &Path, name: &str) -> Result<()> {
         }
     }
     if addon == Addon::Ingress {
-        super::service::localhost::name_way_in(data_dir);
+        localhost::name_way_in(data_dir);
     }
     if addon == Addon::Registry
         && let Some(port) = registry_port(data_dir)?
@@ -187,12 +192,16 @@ pub fn enable(data_dir: &Path, name: &str) -> Result<()> {
 }
 
 fn disable(data_dir: &Path, addon: Addon) -> Result<()> {
+    let client = Client::new(data_dir);
     let name = addon.name();
     if addon.is_enabled(data_dir)? {
         match addon {
-            Addon::Ingress => delete(data_dir, INGRESS_CLASS)?,
+            Addon::Ingress => client.delete_if_present(INGRESS_CLASS)?,
             Addon::Dashboard => tell!("* The dashboard runs only while `stead dashboard` does"),
-            Addon::Registry => delete(data_dir, REGISTRY_HOSTING).and_then(|()| set_registry_port(data_dir, None))?,
+            Addon::Registry => {
+                client.delete_if_present(REGISTRY_HOSTING)?;
+                set_registry_port(data_dir, None)?;
+            }
             Addon::WireGuard => wireguard::disable(data_dir)?,
             Addon::DefaultStorageClass => apply(data_dir, STORAGE_CLASS, &default_class(false))?,
             Addon::StorageProvisioner => bail!(
@@ -215,16 +224,13 @@ fn set_registry_port(data_dir: &Path, port: Option<u16>) -> Result<()> {
 }
 
 fn system_annotation(data_dir: &Path, name: &str) -> Result<Option<String>> {
-    let system = find(data_dir, SYSTEM)?.unwrap_or_default();
+    let system = Client::new(data_dir).find(SYSTEM)?.unwrap_or_default();
     Ok(system["metadata"]["annotations"][name].as_str().map(str::to_owned))
 }
 
 fn annotate_system(data_dir: &Path, name: &str, value: Option<&str>) -> Result<()> {
-    let patch = json!({"metadata": {"annotations": {name: value}}}).to_string();
-    match client::request(data_dir, "PATCH", SYSTEM, "application/merge-patch+json", &patch)? {
-        (200..=299, _) => Ok(()),
-        (_, refusal) => refused(&refusal),
-    }
+    let patch = json!({"metadata": {"annotations": {name: value}}});
+    Ok(Client::new(data_dir).patch(SYSTEM, &patch)?)
 }
 
 /// Has the server listen at a port that is free, and waits until the registry answers.
@@ -234,8 +240,8 @@ fn enable_registry(data_dir: &Path) -> Result<()> {
     let port = REGISTRY_PORTS.into_iter().find(is_free);
     let port = port.with_context(|| format!("the ports {first} to {last} are all taken"))?;
     set_registry_port(data_dir, Some(port))?;
-    if super::service::localhost::is_needed(data_dir) {
-        super::service::localhost::forward(data_dir, super::service::localhost::ADDRESS, &port.into())?;
+    if localhost::is_needed(data_dir) {
+        localhost::forward(data_dir, localhost::ADDRESS, &port.into())?;
     }
     tell!("* Verifying registry addon...");
     let begun = Instant::now();
@@ -252,13 +258,13 @@ fn enable_registry(data_dir: &Path) -> Result<()> {
 /// Makes the class again that a new cluster has: the controller serves while it is there.
 fn enable_ingress(data_dir: &Path) -> Result<()> {
     if system_annotation(data_dir, HAS_INGRESS)?.is_none() {
-        let place = stead_client::profile::place(data_dir);
+        let place = profile::place(data_dir);
         bail!(
             "the server that runs is of a version without an Ingress controller; this starts the present one: stead down \
              --keep-containers{place} && stead up{place}"
         );
     }
-    let classes = client::get(data_dir, INGRESS_CLASSES)?;
+    let classes = Client::new(data_dir).get(INGRESS_CLASSES)?;
     let mut others = classes["items"].as_array().into_iter().flatten();
     let has_default = others.any(|class| class["metadata"]["annotations"][IS_DEFAULT_INGRESS_CLASS] == "true");
     // The marks by which Helm takes over what it did not make: the chart of ingress-nginx has a class of this name.
@@ -279,31 +285,9 @@ fn default_class(is_default: bool) -> Value {
         "allowVolumeExpansion": true})
 }
 
-fn find(data_dir: &Path, path: &str) -> Result<Option<Value>> {
-    match client::request(data_dir, "GET", path, "", "")? {
-        (200..=299, object) => Ok(Some(object)),
-        (404, _) => Ok(None),
-        (_, refusal) => refused(&refusal),
-    }
-}
-
 fn apply(data_dir: &Path, path: &str, object: &Value) -> Result<()> {
-    let path = format!("{path}?fieldManager=stead&force=true");
-    match client::request(data_dir, "PATCH", &path, "application/apply-patch+yaml", &object.to_string())? {
-        (200..=299, _) => Ok(()),
-        (_, refusal) => refused(&refusal),
-    }
-}
-
-fn delete(data_dir: &Path, path: &str) -> Result<()> {
-    match client::request(data_dir, "DELETE", path, "", "")? {
-        (200..=299 | 404, _) => Ok(()),
-        (_, refusal) => refused(&refusal),
-    }
-}
-
-fn refused<T>(answer: &Value) -> Result<T> {
-    bail!("{}", answer["message"].as_str().unwrap_or("the server refused"))
+    Client::new(data_dir).apply(&format!("{path}?fieldManager=stead&force=true"), object)?;
+    Ok(())
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use stead_cli::flags::{Alerts, Cluster};
-use stead_client::{client, rights};
-use stead_json::{Value, json};
+use stead_client::{Client, rights};
+use stead_json::json;
 
 use crate::tell;
 
@@ -11,18 +11,16 @@ const RULES: &str = include_str!("alerts/rules.yaml");
 
 pub fn run(asked: &Alerts) -> Result<()> {
     match asked {
-        Alerts::Set { cluster, settings } => post(cluster, "/-/alerts", &json!(settings)),
-        Alerts::Test { cluster } => post(cluster, "/-/alerts/test", &Value::Null),
-        Alerts::Rules => {
-            tell!("{}", RULES.trim_end());
-            Ok(())
+        Alerts::Set { cluster, settings } => {
+            tell!("{}", client(cluster)?.set_alerts(&stead_json::from_value(json!(settings))?)?)
         }
+        Alerts::Test { cluster } => tell!("{}", client(cluster)?.test_alerts()?),
+        Alerts::Rules => tell!("{}", RULES.trim_end()),
     }
+    Ok(())
 }
 
-fn post(cluster: &Cluster, path: &str, body: &Value) -> Result<()> {
+fn client(cluster: &Cluster) -> Result<Client<'_>> {
     rights::check_api(&cluster.data_dir)?;
-    let answer = client::request(&cluster.data_dir, "POST", path, "application/json", &body.to_string())?;
-    tell!("{}", client::accepted(answer)?["output"].as_str().unwrap_or_default());
-    Ok(())
+    Ok(Client::new(&cluster.data_dir))
 }

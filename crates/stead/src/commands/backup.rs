@@ -16,10 +16,10 @@ use stead_backup_format::archive::Archive;
 use stead_backup_format::manifest;
 use stead_backup_format::manifest::Manifest;
 use stead_cli::flags::Backup;
-use stead_client::client;
+use stead_client::Client;
+use stead_client::routes::backup::Prepared;
 use stead_file_tree::archive::Writer;
 use stead_host::workspace::Workspace;
-use stead_json::Value;
 
 use super::delegated;
 use crate::terminal::progress::during;
@@ -79,18 +79,20 @@ pub fn run(asked: &Backup) -> Result<()> {
 
 /// A workspace that the running server removes if this command is killed.
 pub fn workspace_with_server(data_dir: &Path) -> Result<Workspace> {
-    client::get(data_dir, "/-/status")?;
+    let client = Client::new(data_dir);
+    client.status()?;
     let workspace = Workspace::create(data_dir).with_context(|| format!("write to {}", data_dir.display()))?;
-    match client::request(data_dir, "POST", &format!("/-/workspaces/{}", workspace.name()), "", "")? {
-        (200, _) => Ok(workspace),
-        (404, _) => bail!(
+    match client.share_workspace(workspace.name()) {
+        Ok(()) => Ok(workspace),
+        Err(error) if error.code() == Some(404) => bail!(
             "the server is of an earlier release; `stead down --keep-containers && stead up` replaces it while pods run on"
         ),
-        (_, answer) => bail!("{}", answer["message"].as_str().unwrap_or("the server refused")),
+        Err(error) => Err(error.into()),
     }
 }
 
 pub(crate) fn write_archive(data_dir: &Path, has_volumes: bool, file: &Path) -> Result<Manifest> {
+    let client = Client::new(data_dir);
     let is_stdout = file == Path::new("-");
     ensure!(!is_stdout || !io::stdout().is_terminal(), "a terminal cannot show an archive; name a file, or pipe it on");
     if !is_stdout && delegated::is_possible(data_dir) {
@@ -102,8 +104,7 @@ pub(crate) fn write_archive(data_dir: &Path, has_volumes: bool, file: &Path) -> 
         return Ok(Archive::open(file, None, None)?.contents.manifest);
     }
     let workspace = workspace_with_server(data_dir)?;
-    let path = format!("/-/workspaces/{}/backup?volumes={has_volumes}", workspace.name());
-    let prepared = during("preparing the backup", |_| client::get(data_dir, &path))?;
+    let prepared = during("preparing the backup", |_| client.prepare_backup(workspace.name(), has_volumes))?;
     let manifest: Manifest = serde_json::from_slice(&fs::read(workspace.directory().join(manifest::FILE))?)?;
     let write = |out: &mut dyn Write| write(&workspace, &prepared, out);
     during("writing the backup", |_| {
@@ -112,8 +113,8 @@ pub(crate) fn write_archive(data_dir: &Path, has_volumes: bool, file: &Path) -> 
     .with_context(|| format!("write {}", file.display()))?;
     // Standard output may be the archive.
     complain!("{}", summary(file, &prepared));
-    tell_gaps(&manifest, Duration::from_millis(prepared["pausedMilliseconds"].as_u64().unwrap_or(0)));
-    if has_volumes && client::get(data_dir, "/-/status").is_ok_and(|status| !status["machines"][0].is_null()) {
+    tell_gaps(&manifest, Duration::from_millis(prepared.paused_milliseconds));
+    if has_volumes && client.status().is_ok_and(|status| !status.machines.is_empty()) {
         complain!(
             "stead: the volumes of other machines are not in this backup; one with --to s3://BUCKET has those of all"
         );
@@ -132,27 +133,25 @@ pub(crate) fn tell_gaps(manifest: &Manifest, paused: Duration) {
     stead_node::action::long_pause(paused).iter().for_each(|text| complain!("stead: {text}"));
 }
 
-fn summary(file: &Path, prepared: &Value) -> String {
+fn summary(file: &Path, prepared: &Prepared) -> String {
     let name = if file == Path::new("-") { Path::new("the archive") } else { file };
-    let mut text = format!("wrote {}: {} objects", name.display(), prepared["objects"]);
-    if let Some(volumes @ 1..) = prepared["volumes"].as_u64() {
-        let mebibytes = prepared["volumeBytes"].as_u64().unwrap_or(0).div_ceil(1 << 20);
+    let mut text = format!("wrote {}: {} objects", name.display(), prepared.objects);
+    if let volumes @ 1.. = prepared.volumes {
+        let mebibytes = prepared.volume_bytes.div_ceil(1 << 20);
         text += &format!(
             ", {volumes} volumes with {mebibytes} MiB, whose pods were paused for {} ms",
-            prepared["pausedMilliseconds"]
+            prepared.paused_milliseconds
         );
     }
     text
 }
 
 /// The volumes come last, so that a reader knows which of them it needs.
-fn write(workspace: &Workspace, prepared: &Value, out: &mut dyn Write) -> Result<()> {
+fn write(workspace: &Workspace, prepared: &Prepared, out: &mut dyn Write) -> Result<()> {
     let mut archive = Writer::new(BufWriter::with_capacity(1 << 20, out));
     archive.tree(&workspace.directory())?;
-    for staged in prepared["staged"].as_array().context("the server has not prepared a backup")? {
-        let (member, place) =
-            staged[0].as_str().zip(staged[1].as_str()).context("the server's answer is incomplete")?;
-        archive.add(Path::new(place), member.as_bytes())?;
+    for (member, place) in prepared.staged.as_ref().context("the server has not prepared a backup")? {
+        archive.add(place, member.as_bytes())?;
     }
     Ok(archive.finish().map(drop)?)
 }

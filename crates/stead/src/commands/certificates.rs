@@ -2,34 +2,30 @@
 
 use anyhow::Result;
 use stead_cli::flags::Certificates;
-use stead_client::client;
+use stead_client::{Client, kubeconfig, rights};
 
 use crate::tell;
 use crate::terminal::progress;
 
 pub fn run(asked: &Certificates) -> Result<()> {
-    let (cluster, route, done) = match asked {
-        Certificates::Revoke { cluster } => {
-            (cluster, "revoke".into(), "all earlier kubeconfigs of the administrator are revoked")
-        }
-        Certificates::Rotate { cluster, force } => (
-            cluster,
-            format!("rotate?force={force}"),
-            "the cluster has a new CA, and admits no certificate of the old one",
-        ),
-    };
+    let (Certificates::Revoke { cluster } | Certificates::Rotate { cluster, .. }) = asked;
     let dir = &cluster.data_dir;
-    stead_client::rights::check(dir)?;
-    let left = progress::during("replacing", |_| {
-        client::accepted(client::request(dir, "POST", &format!("/-/certificates/{route}"), "", "")?)
-    })?;
-    tell!("{done}");
-    left.as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(|node| node.as_str())
-        .for_each(|node| tell!("node {node} has to join again"));
-    stead_client::kubeconfig::follow(dir)?;
+    rights::check(dir)?;
+    let client = Client::new(dir);
+    match asked {
+        Certificates::Revoke { .. } => {
+            progress::during("replacing", |_| client.revoke_certificates())?;
+            tell!("all earlier kubeconfigs of the administrator are revoked");
+        }
+        Certificates::Rotate { force, .. } => {
+            let late = progress::during("replacing", |_| client.rotate_certificates(*force))?;
+            tell!("the cluster has a new CA, and admits no certificate of the old one");
+            for node in late {
+                tell!("node {node} has to join again");
+            }
+        }
+    }
+    kubeconfig::follow(dir)?;
     tell!("the kubeconfigs on the servers are updated; copy {} to other machines", dir.join("kubeconfig").display());
     Ok(())
 }

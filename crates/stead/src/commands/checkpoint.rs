@@ -15,7 +15,7 @@ use stead_backup_format::manifest::Manifest;
 use stead_backup_format::reset::{UNFINISHED, check_no_reset, unfinished};
 use stead_cli::flags::{Checkpoint, Reset};
 use stead_client::settings::{Running, Settings};
-use stead_client::{client, profile, rights};
+use stead_client::{Client, profile, rights};
 use stead_file_tree::copy::sync_file_systems;
 use stead_host::workspace::Workspace;
 use stead_host::{LogDirectory, forget_identity, named_disks, volumes_disk, workspace, xfs_disk};
@@ -40,7 +40,7 @@ fn file_of(data_dir: &Path, name: &str) -> PathBuf {
 
 /// Returns the revision of the running cluster.
 fn check_one_machine(data_dir: &Path) -> Result<u64> {
-    let others = client::get(data_dir, "/api/v1/nodes?labelSelector=stead.local/joined")?;
+    let others = Client::new(data_dir).get("/api/v1/nodes?labelSelector=stead.local/joined")?;
     let own = workspace::node_names(data_dir);
     let is_own = |node: &stead_json::Value| own.iter().any(|name| node["metadata"]["name"] == **name);
     let has_replicas = |node: &String| {

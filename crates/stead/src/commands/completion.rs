@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::CommandFactory;
 use stead_cli::args;
 use stead_cli::flags::{Cli, Command};
-use stead_client::{client, kubeconfig, profile};
+use stead_client::{Client, encoded, kubeconfig, profile};
 
 use crate::tell;
 
@@ -190,18 +190,18 @@ fn names(question: &Question) -> Vec<String> {
 fn object_names(question: &Question, resource: Resource) -> Vec<String> {
     let mut path = format!("/{}", resource.api);
     if resource != NODE && resource != NAMESPACE {
-        path += &format!("/namespaces/{}", client::encoded(question.namespace.as_deref().unwrap_or("default")));
+        path += &format!("/namespaces/{}", encoded(question.namespace.as_deref().unwrap_or("default")));
     }
     path += &format!("/{}?limit={PAGE_SIZE}", resource.plural);
     let mut names = Vec::new();
     let mut next = path.clone();
-    while let Ok(page) = client::get(&question.data_dir, &next) {
+    while let Ok(page) = Client::new(&question.data_dir).get(&next) {
         for item in page["items"].as_array().into_iter().flatten() {
             names.extend(item["metadata"]["name"].as_str().map(str::to_owned));
         }
         match page["metadata"]["continue"].as_str() {
             None | Some("") => break,
-            Some(token) => next = format!("{path}&continue={}", client::encoded(token)),
+            Some(token) => next = format!("{path}&continue={}", encoded(token)),
         }
     }
     names

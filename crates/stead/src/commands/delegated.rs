@@ -15,19 +15,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use rustix::net::sockopt;
 use rustix::net::sockopt::Timeout;
-use serde::{Deserialize, Serialize};
 use stead_cli::Command;
 use stead_cli::flags::{Nodes, Volumes};
-use stead_client::{client, rights};
+use stead_client::routes::delegated::Order;
+use stead_client::{Client, Error, rights};
 
 const START_WAIT: Duration = Duration::from_secs(30);
-
-#[derive(Serialize, Deserialize)]
-struct Order {
-    socket: String,
-    uid: u32,
-    words: Vec<String>,
-}
 
 /// The cluster of a command that may be delegated. None of them takes the path of a file.
 pub fn cluster_of(command: &Command) -> Option<&Path> {
@@ -47,7 +40,7 @@ pub fn cluster_of(command: &Command) -> Option<&Path> {
 }
 
 pub fn is_possible(data_dir: &Path) -> bool {
-    rights::is_foreign(data_dir) && !stead_io::user::is_rootless_cluster(data_dir) && client::is_up(data_dir)
+    rights::is_foreign(data_dir) && !stead_io::user::is_rootless_cluster(data_dir) && Client::new(data_dir).is_up()
 }
 
 /// Returns the command's exit code. Its errors are printed.
@@ -57,12 +50,10 @@ pub fn run(data_dir: &Path, words: &[String], out: &mut dyn Write) -> Result<i32
     sockopt::set_socket_timeout(&listener, Timeout::Recv, Some(START_WAIT))?;
     let order = Order { socket, uid: rustix::process::geteuid().as_raw(), words: words.to_vec() };
     // The command may end the server before its answer has left.
-    if let Ok((300.., _)) =
-        client::request(data_dir, "POST", "/-/commands", "application/json", &serde_json::to_string(&order)?)
-    {
+    if let Err(Error::Refused(_)) = Client::new(data_dir).delegate(&order) {
         rights::check(data_dir)?;
     }
-    let owner = std::fs::metadata(data_dir.join(client::RUN))?.uid();
+    let owner = std::fs::metadata(data_dir.join(stead_client::RUN))?.uid();
     let accept = || loop {
         let (stream, _) = listener.accept().context("the server has not started the command; run it with sudo")?;
         if sockopt::socket_peercred(&stream)?.uid.as_raw() == owner {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
 use stead_cli::flags::Delete;
-use stead_client::client;
+use stead_client::{Client, rights};
 use stead_host::holdings;
 
 use super::lifecycle;
@@ -39,7 +39,7 @@ const OWN_FILES: &[&str] = &[
 
 pub fn run(asked: &Delete) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
-    stead_client::rights::check(data_dir)?;
+    rights::check(data_dir)?;
     if data_dir.join("cluster.json").exists() {
         confirm(data_dir, Consent::of(asked.yes))?;
     }
@@ -75,7 +75,7 @@ fn losses(data_dir: &Path) -> Vec<String> {
         .filter(|name| !is_own(name))
         .map(|name| data_dir.join(name).display().to_string());
     // A cluster that is down cannot tell whose volumes they are.
-    let volumes = client::get(data_dir, "/api/v1/persistentvolumes?resourceVersion=0").unwrap_or_default();
+    let volumes = Client::new(data_dir).get("/api/v1/persistentvolumes?resourceVersion=0").unwrap_or_default();
     let describe = |name: &str| {
         let spec = &volumes["items"].as_array()?.iter().find(|volume| volume["metadata"]["name"] == name)?["spec"];
         let (claim, policy) = (&spec["claimRef"], spec["persistentVolumeReclaimPolicy"].as_str()?);

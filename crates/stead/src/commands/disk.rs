@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use stead_api::Quantity;
 use stead_cli::flags::{Disks, FoundVolumes};
-use stead_client::{client, rights};
+use stead_client::{Client, rights};
 use stead_control::names::VOLUME;
 use stead_host::named_disks::{self, Choice, NamedDisk};
 use stead_host::workspace;
@@ -100,7 +100,7 @@ fn add(data_dir: &Path, name: &str, directory: &Path, size: Option<&str>, choice
 }
 
 fn list(data_dir: &Path) -> Result<()> {
-    let volumes = client::get(data_dir, "/api/v1/persistentvolumes").ok();
+    let volumes = Client::new(data_dir).get("/api/v1/persistentvolumes").ok();
     let mut table = Table::new(&["disk", "directory", "size", "claimed", "free"]);
     for disk in named_disks::all(data_dir) {
         if let Err(error) = disk.require() {
@@ -122,7 +122,7 @@ fn claimed(data_dir: &Path, disk: &NamedDisk, volumes: &Value) -> Result<u64> {
     let items = stead_control::facts::list(&volumes["items"]).iter();
     let objects =
         stead_backup_format::inventory::snapshot_of(&Vec::from_iter(items.map(|one| (VOLUME.into(), one.clone()))))?;
-    let moves = client::get(data_dir, "/apis/stead.local/v1/volumemoves").unwrap_or_default();
+    let moves = Client::new(data_dir).get("/apis/stead.local/v1/volumemoves").unwrap_or_default();
     let moves = stead_control::facts::list(&moves["items"]).iter().map(Move::of_value);
     let coming: Vec<String> =
         moves.filter(|one| !one.has_ended() && nodes.contains(&one.to)).flat_map(|one| one.volumes).collect();

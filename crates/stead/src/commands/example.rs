@@ -9,7 +9,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use stead_api::document::parse_yaml_all;
 use stead_cli::flags::Up;
-use stead_client::client;
+use stead_client::Client;
 use stead_json::Value;
 
 use super::lifecycle;
@@ -22,14 +22,14 @@ const WATCH_SECONDS: u64 = 120;
 
 pub fn run(up: &Up) -> Result<()> {
     let running = lifecycle::up(up)?;
-    let settings = &client::get(&up.cluster.data_dir, "/-/status")?["settings"];
-    let has = |flag: &str| settings[flag].as_str().is_some_and(|count| count != "0");
+    let status = Client::new(&up.cluster.data_dir).status()?;
+    let has = |flag: &str| status.setting(flag).is_some_and(|count| count != "0");
     let is_simulated = has("--fake-nodes");
     if is_simulated {
         tell!(
             "The example runs on SIMULATED nodes: the API and the controllers are real, but no container starts there."
         );
-    } else if !has("--nodes") && client::get(&up.cluster.data_dir, "/api/v1/nodes")?["items"][0].is_null() {
+    } else if !has("--nodes") && Client::new(&up.cluster.data_dir).get("/api/v1/nodes")?["items"][0].is_null() {
         bail!("this cluster has no node for the example; add one with `stead node add`, or choose a new --data-dir");
     }
     lifecycle::fill(up)?;
@@ -76,9 +76,9 @@ fn follow(data_dir: &Path, begun: Instant) -> Result<()> {
     let path = format!(
         "/api/v1/namespaces/default/pods?watch=true&labelSelector=app%3Dcounter&timeoutSeconds={WATCH_SECONDS}"
     );
-    let answer = client::open(data_dir, "GET", &path, "", "")?;
+    let watch = Client::new(data_dir).open(&path)?;
     let (mut ready, mut said) = (std::collections::BTreeSet::new(), std::collections::BTreeMap::new());
-    for line in BufReader::new(answer.body).lines() {
+    for line in BufReader::new(watch).lines() {
         let event: Value = serde_json::from_str(&line.context("read the watch")?).context("read the watch")?;
         let pod = &event["object"];
         let name = pod["metadata"]["name"].as_str().unwrap_or_default().to_owned();

@@ -12,11 +12,12 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 use stead_cli::flags::InstallService;
 use stead_client::settings::Running;
-use stead_client::{client, profile};
+use stead_client::{Client, profile};
 use stead_maintenance::systemd::quoted;
 
 use super::lifecycle::in_force;
 use crate::tell;
+use crate::terminal::out;
 
 /// For units that administrators write.
 const UNITS: &str = "/etc/systemd/system";
@@ -34,12 +35,12 @@ pub fn install(service: &InstallService) -> Result<()> {
     server.choose_port(&data_dir);
     let mut flags = server.words();
     let asked = in_force::understood(&flags)?;
-    let running = client::is_up(&data_dir).then(|| Running::of(&data_dir)).transpose()?;
+    let running = Client::new(&data_dir).is_up().then(|| Running::of(&data_dir)).transpose()?;
     let kept = running.iter().flat_map(|running| running.passing(&asked));
     flags.extend(kept.flat_map(|(name, value)| [name.clone(), value.clone()]));
     let text = unit(&binary, &data_dir, &flags)?;
     if service.print {
-        crate::terminal::out::text(format_args!("{text}"));
+        out::text(format_args!("{text}"));
         return Ok(());
     }
     let unit = profile::unit(&data_dir);
@@ -51,7 +52,7 @@ pub fn install(service: &InstallService) -> Result<()> {
         stead_io::files::write_private(Path::new(&format!("{file}.env")), proxies.as_bytes())?;
         tell!("{file}.env has the proxy settings of this shell");
     }
-    let place = stead_client::profile::place(&data_dir);
+    let place = profile::place(&data_dir);
     let start = match running.map(|running| running.is_service) {
         None => format!("systemctl enable --now {unit}"),
         Some(true) => format!("systemctl enable {unit} && systemctl restart {unit}"),

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use stead_cli::flags::Logs;
-use stead_client::client;
+use stead_client::Client;
 use stead_maintenance::log_files::{ACCESS_LOG, FILE, PAUSE, copy, journal};
 
 /// Performs `stead logs`.
@@ -22,7 +22,7 @@ use stead_maintenance::log_files::{ACCESS_LOG, FILE, PAUSE, copy, journal};
 /// When there is no log, or it cannot be read.
 pub fn run(logs: &Logs) -> Result<()> {
     let data_dir = &logs.cluster.data_dir;
-    let is_service = client::get(data_dir, "/-/status").is_ok_and(|status| status["service"] == true);
+    let is_service = Client::new(data_dir).status().is_ok_and(|status| status.is_service);
     if is_service && !logs.ingress {
         return Err(journal(data_dir, logs.length, logs.follow).exec())
             .context("run journalctl, which has the log of a server that systemd starts");

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use stead_cli::flags::{Cluster, Join, Migrate, Token, Up};
-use stead_client::client;
+use stead_client::{Client, profile};
 use stead_host::holdings;
 use stead_json::json;
 use stead_serve::config::Config;
@@ -15,7 +15,7 @@ use stead_serve::joined::Invitation;
 use stead_serve::servers::migrate;
 
 use super::lifecycle;
-use crate::terminal::progress;
+use crate::terminal::{confirm, progress};
 use crate::{complain, tell};
 
 pub fn token(Token::Create { cluster, print_join_command, server, ttl }: &Token) -> Result<()> {
@@ -30,14 +30,7 @@ pub fn token(Token::Create { cluster, print_join_command, server, ttl }: &Token)
         "usage-bootstrap-authentication": "true", "usage-bootstrap-signing": "true", "auth-extra-groups": groups.join(",")});
     let object = json!({"apiVersion": "v1", "kind": "Secret", "type": "bootstrap.kubernetes.io/token", "metadata": {"name": format!("bootstrap-token-{id}")}, "stringData": data});
     crate::rootless::refuse("joining other machines", dir)?;
-    let (code, answer) = client::request(
-        dir,
-        "POST",
-        "/api/v1/namespaces/kube-system/secrets",
-        "application/json",
-        &object.to_string(),
-    )?;
-    ensure!(code == 201, "{}", answer["message"].as_str().unwrap_or("the server refused"));
+    Client::new(dir).create("/api/v1/namespaces/kube-system/secrets", &object)?;
     if !print_join_command {
         tell!("{id}.{secret}");
         return Ok(());
@@ -108,15 +101,15 @@ pub fn join(asked: &Join) -> Result<()> {
         progress::during("joining", |_| joined::join(&dir, &invitation))?;
         lifecycle::up_as_node(&up)?;
     }
-    tell!("`stead install-service{}` makes it start at boot", stead_client::profile::place(&asked.cluster.data_dir));
+    tell!("`stead install-service{}` makes it start at boot", profile::place(&asked.cluster.data_dir));
     Ok(())
 }
 
 pub fn reconnect(dir: &Path, server: &str) -> Result<()> {
     let server = host_and_port(server);
     joined::reconnect(dir, &server)?;
-    if client::is_up(dir) {
-        client::accepted(client::request(dir, "POST", &format!("/-/reconnect?{server}"), "", "")?)?;
+    if Client::new(dir).is_up() {
+        Client::new(dir).reconnect(&server)?;
     }
     tell!("this machine looks for its cluster at {server} now");
     Ok(())
@@ -126,7 +119,7 @@ pub fn leave(cluster: &Cluster) -> Result<()> {
     let dir = &cluster.data_dir;
     let config = Config::read(dir)?;
     if stead_etcd::own::is_in(dir)
-        && client::is_up(dir)
+        && Client::new(dir).is_up()
         && progress::during("leaving", |_| lifecycle::leave_servers(dir))?
     {
         tell!("this server has left; `stead up` brings it back with its volumes, and `stead delete` removes them");
@@ -154,12 +147,12 @@ pub fn leave(cluster: &Cluster) -> Result<()> {
 
 fn name_what_stays(dir: &std::path::Path) {
     let losses = stead_host::xfs_disk::while_mounted(dir, || holdings::losses(dir, |_| None));
-    crate::terminal::confirm::warn_of("This data exists only on this machine:", &losses);
+    confirm::warn_of("This data exists only on this machine:", &losses);
 }
 
 pub fn migrate(asked: &Migrate) -> Result<()> {
     let dir = &std::path::absolute(&asked.cluster.data_dir)?;
-    let place = stead_client::profile::place(dir);
+    let place = profile::place(dir);
     if asked.from_etcd {
         let objects = progress::during("migrating", |_| migrate::from_etcd(dir))?;
         tell!("{objects} objects are in {}; `stead up{place}` starts the cluster without etcd", dir.display());

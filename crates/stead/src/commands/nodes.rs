@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use stead_cli::flags::{Cluster, Nodes, OnNode, Ssh};
-use stead_client::{client, profile};
+use stead_client::{Client, Error, profile};
 use stead_json::{Value, json};
 
 use super::lifecycle;
@@ -40,7 +40,7 @@ pub struct Node {
 /// # Errors
 /// When the cluster is down.
 pub fn of(data_dir: &Path) -> Result<Vec<Node>> {
-    let listed = client::get(data_dir, "/api/v1/nodes")?;
+    let listed = Client::new(data_dir).get("/api/v1/nodes")?;
     let mut nodes: Vec<Node> = listed["items"].as_array().into_iter().flatten().filter_map(node).collect();
     nodes.sort_by_key(|node| number(&node.name));
     Ok(nodes)
@@ -151,7 +151,7 @@ pub fn run(command: &Nodes) -> Result<()> {
 /// Two commands at once would count the same nodes.
 fn wait_for_turn(data_dir: &Path) -> Result<Option<std::fs::File>> {
     // Without access to the cluster, the next step names the cause.
-    let Ok(lock) = std::fs::File::create(data_dir.join(client::RUN).join("nodes.lock")) else { return Ok(None) };
+    let Ok(lock) = std::fs::File::create(data_dir.join(stead_client::RUN).join("nodes.lock")) else { return Ok(None) };
     lock.lock()?;
     Ok(Some(lock))
 }
@@ -161,7 +161,7 @@ fn add(cluster: &Cluster) -> Result<()> {
     let _turn = wait_for_turn(data_dir)?;
     let count = count(data_dir)?;
     let name = format!("node-{count}");
-    if client::get(data_dir, &format!("/api/v1/nodes/{name}")).is_ok_and(|node| has_joined(&node)) {
+    if Client::new(data_dir).get(&format!("/api/v1/nodes/{name}")).is_ok_and(|node| has_joined(&node)) {
         bail!("the next node would be {name}, but another machine has joined under that name");
     }
     tell!("* Adding node {name} to cluster {} as [worker]", display_name(data_dir));
@@ -197,9 +197,9 @@ fn delete(cluster: &Cluster, name: &str) -> Result<()> {
     drain::drain(data_dir, name)?;
     lifecycle::restart(&restart)?;
     let path = format!("/api/v1/nodes/{name}");
-    match client::request(data_dir, "DELETE", &path, "", "")? {
-        (200..=299 | 404, _) => {}
-        (_, refusal) => bail!("delete node {name}: {}", refusal["message"].as_str().unwrap_or("refused")),
+    match Client::new(data_dir).delete_if_present(&path) {
+        Err(Error::Refused(why)) => bail!("delete node {name}: {why}"),
+        deleted => deleted?,
     }
     tell!("* Node {name} was successfully deleted.");
     Ok(())
@@ -207,18 +207,18 @@ fn delete(cluster: &Cluster, name: &str) -> Result<()> {
 
 /// How many nodes the server runs.
 fn count(data_dir: &Path) -> Result<u32> {
-    let status = client::get(data_dir, "/-/status")?;
-    let nodes = status["settings"]["--nodes"].as_str().and_then(|nodes| nodes.parse().ok());
+    let status = Client::new(data_dir).status()?;
+    let nodes = status.setting("--nodes").and_then(|nodes| nodes.parse().ok());
     nodes.context("the server does not say how many nodes it has")
 }
 
 /// Lets the scheduler place pods on a node, or not.
 fn open(data_dir: &Path, name: &str, is_open: bool) -> Result<()> {
-    let patch = json!({"spec": {"unschedulable": if is_open { Value::Null } else { json!(true) }}}).to_string();
+    let patch = json!({"spec": {"unschedulable": if is_open { Value::Null } else { json!(true) }}});
     let path = format!("/api/v1/nodes/{name}");
-    match client::request(data_dir, "PATCH", &path, "application/merge-patch+json", &patch)? {
-        (200..=299, _) => Ok(()),
-        (_, refusal) => bail!("change node {name}: {}", refusal["message"].as_str().unwrap_or("refused")),
+    match Client::new(data_dir).patch(&path, &patch) {
+        Err(Error::Refused(why)) => bail!("change node {name}: {why}"),
+        patched => Ok(patched?),
     }
 }
 

@@ -3,10 +3,11 @@
 use anyhow::Result;
 use stead_cli::flags::Output;
 use stead_client::profile::{clusters, description, name_of};
-use stead_client::{client, kubeconfig};
+use stead_client::{Client, kubeconfig, rights};
 use stead_json::json;
 
 use crate::tell;
+use crate::terminal::out;
 use crate::terminal::table::Table;
 
 /// Performs `stead profile list`.
@@ -14,14 +15,15 @@ pub fn list(output: Option<Output>) -> Result<()> {
     let mut found = Vec::new();
     for data_dir in clusters() {
         let mut config = description(&data_dir);
-        if stead_client::rights::is_foreign(&data_dir) {
-            let settings = &client::get(&data_dir, "/-/status").unwrap_or_default()["settings"];
-            let number = |flag: &str| settings[flag].as_str()?.parse::<u32>().ok();
+        if rights::is_foreign(&data_dir) {
+            let status = Client::new(&data_dir).status().unwrap_or_default();
+            let number = |flag: &str| status.setting(flag)?.parse::<u32>().ok();
             config = json!({"apiPort": number("--api-port"), "nodes": number("--nodes")});
         }
-        let idle = if stead_client::rights::check_api(&data_dir).is_ok() { "Stopped" } else { "Unknown" };
+        let idle = if rights::check_api(&data_dir).is_ok() { "Stopped" } else { "Unknown" };
+        let state = if Client::new(&data_dir).is_up() { "Running" } else { idle };
         let context = kubeconfig::context(&data_dir);
-        found.push(json!({"Name": name_of(&data_dir), "Status": if client::is_up(&data_dir) { "Running" } else { idle },
+        found.push(json!({"Name": name_of(&data_dir), "Status": state,
             "Port": config["apiPort"], "Nodes": config["nodes"], "Context": context.as_ref().map_or("", |context| &context.name),
             "ActiveKubeContext": context.is_some_and(|context| context.is_current),
             "DataDir": data_dir.to_string_lossy()}));
@@ -36,6 +38,6 @@ pub fn list(output: Option<Output>) -> Result<()> {
         let mark = if one["ActiveKubeContext"] == true { "*" } else { "" };
         table.row([text("Name"), text("Port"), text("Status"), text("Nodes"), text("Context"), mark.to_owned()]);
     }
-    crate::terminal::out::text(format_args!("{table}"));
+    out::text(format_args!("{table}"));
     Ok(())
 }

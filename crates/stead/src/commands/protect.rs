@@ -6,7 +6,7 @@ use anyhow::{Result, anyhow, bail, ensure};
 use jiff::tz::TimeZone;
 use stead_api::document::print_yaml;
 use stead_cli::flags::Protect;
-use stead_client::{client, kubeconfig, rights};
+use stead_client::{Client, kubeconfig, rights};
 use stead_json::{Value, json};
 use stead_kinds::cronjob::schedule::Schedule;
 use stead_safety::protection::Protection;
@@ -69,7 +69,7 @@ fn is_name(text: &str) -> bool {
 
 /// The schedules and the backups of the whole set in the same place.
 fn existing(data_dir: &Path, protection: &Protection) -> Result<Vec<Value>> {
-    let mut all = client::get(data_dir, &protection.collection())?["items"].as_array().cloned().unwrap_or_default();
+    let mut all: Vec<Value> = Client::new(data_dir).list(&protection.collection())?;
     all.retain(|one| {
         let spec = &one["spec"];
         spec["statefulSet"] == *protection.set
@@ -82,24 +82,25 @@ fn existing(data_dir: &Path, protection: &Protection) -> Result<Vec<Value>> {
 /// In a schedule that exists only the given flags change, so that running this again never shortens the retention.
 fn write_schedule(asked: &Protect, protection: &Protection) -> Result<Value> {
     let data_dir = &asked.cluster.data_dir;
+    let client = Client::new(data_dir);
     let own_name = protection.name();
     for _ in 0..ATTEMPTS_MAX {
         let schedules = existing(data_dir, protection)?.into_iter().filter(|one| one["spec"]["schedule"].is_string());
         let found = schedules.min_by_key(|one| one["metadata"]["name"] != *own_name);
-        let mut path = protection.collection();
-        let mut method = "POST";
-        if let Some(name) = found.as_ref().and_then(|found| found["metadata"]["name"].as_str()) {
-            path = format!("{path}/{name}");
-            method = "PUT";
-        }
+        let collection = protection.collection();
+        let name = found.as_ref().and_then(|found| found["metadata"]["name"].as_str()).map(str::to_owned);
         let mut schedule = found.unwrap_or_else(|| protection.schedule());
         if schedule["spec"].get("drill").is_none() {
             schedule["spec"]["drill"] = protection.schedule()["spec"]["drill"].clone();
         }
         customize(&mut schedule, asked);
-        let answer = client::request(data_dir, method, &path, "application/json", &schedule.to_string())?;
-        if answer.0 != CONFLICT {
-            return client::accepted(answer);
+        let written = match name {
+            Some(name) => client.replace(&format!("{collection}/{name}"), &schedule),
+            None => client.create(&collection, &schedule),
+        };
+        match written {
+            Err(error) if error.code() == Some(CONFLICT) => {}
+            written => return Ok(written?),
         }
     }
     bail!("another SetBackup has the name {own_name}; use --print, and rename it")
@@ -116,9 +117,7 @@ fn start_first_backup(data_dir: &Path, protection: &Protection, schedule: &Value
     if schedule["status"]["lastSuccessfulTime"].is_string() || backups.iter().any(is_first) {
         return Ok(());
     }
-    let body = protection.first_backup(schedule).to_string();
-    let first =
-        client::accepted(client::request(data_dir, "POST", &protection.collection(), "application/json", &body)?)?;
+    let first = Client::new(data_dir).create(&protection.collection(), &protection.first_backup(schedule))?;
     let first = first["metadata"]["name"].as_str().unwrap_or_default();
     tell!(
         "SetBackup {first} is the first backup. It has yet to finish and to pass its drill, and stays until you delete it."
@@ -142,23 +141,24 @@ fn customize(schedule: &mut Value, asked: &Protect) {
 /// A schedule with a typing error would fail only at its first time.
 fn check_targets(asked: &Protect, protection: &Protection) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
+    let client = Client::new(data_dir);
     let Protection { namespace, set, repository } = protection;
-    let spec = &client::get(data_dir, &format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{set}"))?["spec"];
+    let spec = &client.get(&format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{set}"))?["spec"];
     let mut volumes = spec["template"]["spec"]["volumes"].as_array().into_iter().flatten();
     ensure!(
         spec["volumeClaimTemplates"][0].is_object() || volumes.any(|one| one["persistentVolumeClaim"].is_object()),
         "{set} has no claims to back up; give it a volumeClaimTemplate"
     );
     let Some(name) = repository else { return Ok(()) };
-    let answer = client::request(data_dir, "GET", &format!("/apis/stead.local/v1/backuprepositories/{name}"), "", "")?;
-    // A tenant may use a repository without seeing it.
-    if answer.0 != 403 {
-        let repository = client::accepted(answer)?;
-        let failure = &repository["status"]["openError"];
-        ensure!(failure.is_null(), "the repository {name} does not open: {failure}");
-        let spec = &repository["spec"];
-        let is_open = spec["namespaces"].as_array().is_none_or(|all| all.iter().any(|one| one == *namespace));
-        ensure!(is_open && spec["access"] != "ReadOnly", "the repository {name} takes no backups of {namespace}");
-    }
+    let repository = match client.get(&format!("/apis/stead.local/v1/backuprepositories/{name}")) {
+        // A tenant may use a repository without seeing it.
+        Err(error) if error.code() == Some(403) => return Ok(()),
+        found => found?,
+    };
+    let failure = &repository["status"]["openError"];
+    ensure!(failure.is_null(), "the repository {name} does not open: {failure}");
+    let spec = &repository["spec"];
+    let is_open = spec["namespaces"].as_array().is_none_or(|all| all.iter().any(|one| one == *namespace));
+    ensure!(is_open && spec["access"] != "ReadOnly", "the repository {name} takes no backups of {namespace}");
     Ok(())
 }

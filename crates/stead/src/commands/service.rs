@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use stead_cli::flags::{Cluster, Service};
 use stead_cli::url_template::Template;
-use stead_client::client;
+use stead_client::Client;
 use stead_json::Value;
 
 use super::nodes;
+use crate::terminal::out;
 use crate::terminal::table::Table;
 use crate::{complain, tell};
 
@@ -98,6 +99,7 @@ impl Urls {
 /// When a Service is missing, has no address, or no pod runs behind it.
 pub fn run(asked: &Service) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
+    let client = Client::new(data_dir);
     let node = match nodes::select(data_dir, None) {
         // A control plane alone has Services, though nothing answers for them.
         Err(_) if asked.names == [LIST] => "<no-node>".into(),
@@ -113,7 +115,7 @@ pub fn run(asked: &Service) -> Result<()> {
             None => "/api/v1/services".to_owned(),
         };
         let mut table = table();
-        let listed = client::get(data_dir, &path)?;
+        let listed = client.get(&path)?;
         for service in items(&listed) {
             let plain = Urls::of(service, &node, &asked.format);
             table.row(
@@ -121,13 +123,13 @@ pub fn run(asked: &Service) -> Result<()> {
                     .row(),
             );
         }
-        crate::terminal::out::text(format_args!("{table}"));
+        out::text(format_args!("{table}"));
         return Ok(());
     }
     let namespace = asked.namespace.as_deref().unwrap_or("default");
     let mut names = asked.names.clone();
     if asked.all {
-        let listed = client::get(data_dir, &format!("/api/v1/namespaces/{namespace}/services"))?;
+        let listed = client.get(&format!("/api/v1/namespaces/{namespace}/services"))?;
         names = items(&listed).filter_map(|one| one["metadata"]["name"].as_str().map(str::to_owned)).collect();
         if names.is_empty() {
             bail!(
@@ -158,7 +160,7 @@ pub fn run(asked: &Service) -> Result<()> {
         if !asked.url {
             let mut table = table();
             table.row(found.row());
-            crate::terminal::out::text(format_args!("{table}"));
+            out::text(format_args!("{table}"));
         }
         if !found.has_node_ports {
             complain!("* service {namespace}/{name} has no node port");
@@ -188,11 +190,7 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 }
 
 fn find(data_dir: &Path, namespace: &str, name: &str) -> Result<Option<Value>> {
-    match client::request(data_dir, "GET", &format!("/api/v1/namespaces/{namespace}/services/{name}"), "", "")? {
-        (200..=299, service) => Ok(Some(service)),
-        (404, _) => Ok(None),
-        (_, refusal) => bail!("{}", refusal["message"].as_str().unwrap_or("the server refused")),
-    }
+    Ok(Client::new(data_dir).find(&format!("/api/v1/namespaces/{namespace}/services/{name}"))?)
 }
 
 /// Whether a pod that the Service selects is running. What a Service without a selector leads to is its user's
@@ -211,7 +209,7 @@ fn running_pods(data_dir: &Path, service: &Value) -> Result<Vec<Value>> {
     let pairs = selector.iter().map(|(key, value)| format!("{key}%3D{}", value.as_str().unwrap_or_default()));
     let selector = pairs.collect::<Vec<_>>().join("%2C");
     let namespace = service["metadata"]["namespace"].as_str().unwrap_or_default();
-    let pods = client::get(data_dir, &format!("/api/v1/namespaces/{namespace}/pods?labelSelector={selector}"))?;
+    let pods = Client::new(data_dir).get(&format!("/api/v1/namespaces/{namespace}/pods?labelSelector={selector}"))?;
     Ok(items(&pods).filter(|pod| pod["status"]["phase"] == "Running").cloned().collect())
 }
 
@@ -224,7 +222,7 @@ pub fn tunnel(cluster: &Cluster) -> Result<()> {
         return localhost::tunnel(&cluster.data_dir);
     }
     tell!("No tunnel is needed: this machine reaches LoadBalancer Services at their EXTERNAL-IP.");
-    let services = client::get(&cluster.data_dir, "/api/v1/services")?;
+    let services = Client::new(&cluster.data_dir).get("/api/v1/services")?;
     let mut table = Table::new(&["Namespace", "Name", "Address"]);
     let mut is_empty = true;
     for service in items(&services).filter(|service| service["spec"]["type"] == "LoadBalancer") {
@@ -245,7 +243,7 @@ pub fn tunnel(cluster: &Cluster) -> Result<()> {
     }
     match is_empty {
         true => tell!("There is none now."),
-        false => crate::terminal::out::text(format_args!("{table}")),
+        false => out::text(format_args!("{table}")),
     }
     Ok(())
 }

@@ -14,6 +14,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use flate2::write::GzEncoder;
 use serde_json::Value;
 use stead_cli::flags::Support;
+use stead_client::rights;
 use stead_io::channel::{Channel, Frame};
 use stead_io::clock;
 use stead_maintenance::cluster::{Machine, Role};
@@ -56,8 +57,8 @@ struct Entry {
 
 pub fn run(asked: &Support) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
-    stead_client::rights::check(data_dir)?;
-    ensure!(data_dir.join(stead_client::client::RUN).exists(), "{} has no cluster", data_dir.display());
+    rights::check(data_dir)?;
+    ensure!(data_dir.join(stead_client::RUN).exists(), "{} has no cluster", data_dir.display());
     let usual = format!("stead-support-{}.tar.gz", clock::now().strftime("%Y%m%dT%H%M%SZ"));
     let path = asked.file.clone().unwrap_or(usual.into());
     ensure!(!path.exists(), "{} exists; name another file", path.display());

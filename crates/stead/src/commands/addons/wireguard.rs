@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use stead_client::client;
+use stead_client::Client;
 use stead_json::Value;
 
 use super::{LOOK_PAUSE, annotate_system, system_annotation};
@@ -38,7 +38,7 @@ pub(super) fn disable(data_dir: &Path) -> Result<()> {
 fn wait_for_keys(data_dir: &Path) -> Result<()> {
     let begun = Instant::now();
     loop {
-        let nodes = client::get(data_dir, "/api/v1/nodes?labelSelector=type!%3Dfake")?;
+        let nodes = Client::new(data_dir).get("/api/v1/nodes?labelSelector=type!%3Dfake")?;
         let all = nodes["items"].as_array().into_iter().flatten().map(|node| &node["metadata"]);
         let waiting: Vec<&Value> = all.filter(|node| node["annotations"][KEY].is_null()).collect();
         let name = |node: &Value| node["name"].as_str().unwrap_or_default().to_owned();

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
-use stead_client::client;
+use stead_client::{Client, Error, encoded};
 use stead_control::facts::backup::DRILL_REQUEST;
 use stead_json::{Value, json};
 
@@ -15,17 +15,16 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 const REMOVED_WITHIN: Duration = Duration::from_secs(120);
 
 pub fn run(data_dir: &Path, backup: &str) -> Result<()> {
+    let client = Client::new(data_dir);
     let (namespace, name) = backup.split_once('/').unwrap_or(("default", backup));
     ensure!(!namespace.is_empty() && !name.is_empty(), "name a SetBackup: --drill NAMESPACE/NAME");
     ensure!(
-        client::get(data_dir, "/-/status")?["runsDrills"] == true,
+        client.status()?.runs_drills,
         "the server is of an earlier release; `stead down --keep-containers && stead up` replaces it while pods run on"
     );
-    let path =
-        format!("/apis/stead.local/v1/namespaces/{}/setbackups/{}", client::encoded(namespace), client::encoded(name));
+    let path = format!("/apis/stead.local/v1/namespaces/{}/setbackups/{}", encoded(namespace), encoded(name));
     let patch = json!({"metadata": {"annotations": {DRILL_REQUEST: stead_host::workspace::new_uuid()?}}});
-    let (code, answer) = client::request(data_dir, "PATCH", &path, "application/merge-patch+json", &patch.to_string())?;
-    ensure!(code == 200, "{}", answer["message"].as_str().unwrap_or("the server refused"));
+    client.patch(&path, &patch)?;
     let status = during("running the drill", |_| await_result(data_dir, &path))?;
     let drill = &status["drill"];
     if let Some(message) = drill["message"].as_str() {
@@ -45,7 +44,7 @@ pub fn run(data_dir: &Path, backup: &str) -> Result<()> {
 /// If another command has replaced the request, both get the result of that later one.
 fn await_result(data_dir: &Path, path: &str) -> Result<Value> {
     loop {
-        let backup = client::get(data_dir, path)?;
+        let backup = Client::new(data_dir).get(path)?;
         let request = &backup["metadata"]["annotations"][DRILL_REQUEST];
         ensure!(request.is_string(), "the request for the drill was withdrawn");
         let drill = &backup["status"]["drill"];
@@ -57,9 +56,10 @@ fn await_result(data_dir: &Path, path: &str) -> Result<Value> {
 }
 
 fn await_removal(data_dir: &Path, namespace: &str) -> Result<()> {
-    let uid = || {
-        let answer = client::request(data_dir, "GET", &format!("/api/v1/namespaces/{namespace}"), "", "");
-        answer.map(|(_, found)| found["metadata"]["uid"].clone())
+    let uid = || match Client::new(data_dir).get(&format!("/api/v1/namespaces/{namespace}")) {
+        // It is gone, or the user may not see it.
+        Err(Error::Refused(_)) => Ok(Value::Null),
+        found => found.map(|found| found["metadata"]["uid"].clone()),
     };
     let began = Instant::now();
     // The next drill has a namespace of the same name.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use jiff::Timestamp;
-use stead_client::client;
+use stead_client::Client;
 use stead_control::facts::cluster::{ANCESTORS, ID, SUSPENDED_SINCE};
 use stead_json::{Value, json};
 use stead_transfer::repository::identity::{Identity, of};
@@ -15,7 +15,7 @@ const PATH: &str = "/api/v1/namespaces/kube-system";
 const ANCESTORS_MAX: usize = 16;
 
 pub(crate) fn of_running(data_dir: &Path) -> Result<Identity> {
-    Ok(of(&client::get(data_dir, PATH)?))
+    Ok(of(&Client::new(data_dir).get(PATH)?))
 }
 
 /// What sets a restored cluster apart from its original.
@@ -46,8 +46,7 @@ pub(crate) fn take_over(data_dir: &Path) -> Result<()> {
     let identity = of_running(data_dir)?;
     ensure!(!identity.ancestors.is_empty(), "this cluster was not restored, so none of its schedules is suspended");
     let patch = json!({"metadata": {"annotations": {SUSPENDED_SINCE: null}}});
-    let (code, answer) = client::request(data_dir, "PATCH", PATH, "application/merge-patch+json", &patch.to_string())?;
-    ensure!(code == 200, "{}", answer["message"].as_str().unwrap_or("the server refused"));
+    Client::new(data_dir).patch(PATH, &patch)?;
     tell!(
         "cluster {} has taken over from {:.8}, and its schedules run; the original's backups stay until you --forget them",
         identity.label(),

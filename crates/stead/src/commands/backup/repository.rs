@@ -13,11 +13,13 @@ use stead_backup_restic::{
     Access, Backup, LOCK_WAIT, Mode, Report, Retention, Run, Spelling, Task, parse_settings, unquoted,
 };
 use stead_cli::flags::Backup as Flags;
-use stead_client::client;
+use stead_client::Client;
 use stead_io::channel::Watcher;
+use stead_json::json;
 use stead_transfer::protocol::{Answer, ClusterBackup, Order, unexpected};
 use stead_transfer_io::session::Session;
 
+use crate::terminal::progress;
 use crate::terminal::table::Table;
 use crate::{complain, tell};
 
@@ -35,7 +37,7 @@ pub fn resembles_url(path: &str) -> bool {
 }
 
 pub fn during<T>(what: &str, work: impl FnOnce(Watcher) -> Result<T>) -> Result<T> {
-    crate::terminal::progress::during(what, |shown| {
+    progress::during(what, |shown| {
         work(&mut |progress| {
             shown.set(progress.done, progress.total);
             Ok(())
@@ -228,14 +230,15 @@ pub fn forget(asked: &Flags, url: &str, id: &str) -> Result<()> {
 
 /// Has a cluster on this machine list the repository again, so that it stops counting on backups that are gone.
 fn ask_to_reopen(data_dir: &Path, access: &Access) {
+    let client = Client::new(data_dir);
     const REPOSITORIES: &str = "/apis/stead.local/v1/backuprepositories";
-    let all = client::get(data_dir, REPOSITORIES).unwrap_or_default();
+    let all = client.get(REPOSITORIES).unwrap_or_default();
     for repository in stead_control::facts::list(&all["items"]) {
         if repository["status"]["id"].as_str() == access.id.as_deref() {
             let path = format!("{REPOSITORIES}/{}/status", repository["metadata"]["name"].as_str().unwrap_or_default());
-            let patch = r#"{"status": {"observedGeneration": null}}"#;
+            let patch = json!({"status": {"observedGeneration": null}});
             // Without this, the cluster does so within an hour.
-            let _ = client::request(data_dir, "PATCH", &path, "application/merge-patch+json", patch);
+            let _ = client.patch(&path, &patch);
         }
     }
 }

@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use stead_cli::flags::{Token, Up};
-use stead_client::client;
-use stead_io::etcd_status::{MemberState, Status};
+use stead_client::{Client, rights};
+use stead_io::etcd_status::MemberState;
 
+use crate::commands::doctor::paths;
 use crate::tell;
 use crate::terminal::progress;
 
@@ -20,8 +21,8 @@ const LOOK_PAUSE: Duration = Duration::from_millis(100);
 pub fn invite(up: &Up) -> Result<()> {
     let dir = &up.cluster.data_dir;
     if !up.server.wants_ha()
-        || stead_client::rights::is_foreign(dir)
-        || client::get(dir, "/-/status")?["settings"]["--ha"].is_null()
+        || rights::is_foreign(dir)
+        || Client::new(dir).status()?.setting("--ha").is_none()
         || members_once_voting(dir)? >= SERVERS_WANTED
     {
         return Ok(());
@@ -37,7 +38,7 @@ pub fn invite(up: &Up) -> Result<()> {
 
 pub fn wait_for_vote(dir: &Path) -> Result<()> {
     match progress::during("copying etcd", |_| members_once_voting(dir))? {
-        count if crate::commands::doctor::paths::probe(dir).is_some_and(|faults| !faults.is_empty()) => {
+        count if paths::probe(dir).is_some_and(|faults| !faults.is_empty()) => {
             tell!(
                 "the cluster has {count} servers, but needs all of them until the network is mended; see `stead status`"
             )
@@ -51,7 +52,7 @@ pub fn wait_for_vote(dir: &Path) -> Result<()> {
 fn members_once_voting(dir: &Path) -> Result<usize> {
     let begun = Instant::now();
     loop {
-        let etcd: Status = stead_json::from_value(client::get(dir, "/-/status")?["etcd"].take()).unwrap_or_default();
+        let etcd = Client::new(dir).status()?.etcd.unwrap_or_default();
         if etcd.members.iter().any(|member| member.is_own && member.votes()) {
             return Ok(etcd.members.len() - etcd.count(MemberState::Learner));
         }

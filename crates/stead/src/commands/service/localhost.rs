@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::Result;
-use stead_client::client;
+use stead_client::Client;
 use stead_json::Value;
 
 use crate::commands::nodes;
@@ -27,8 +27,8 @@ pub fn name_way_in(data_dir: &Path) {
 }
 
 /// Has the server open a port that leads to a TCP address of the cluster.
-pub fn forward(data_dir: &Path, ip: &str, port: &Value) -> Result<Value> {
-    client::accepted(client::request(data_dir, "POST", &format!("/-/forwards?{ip}:{port}"), "", "")?)
+pub fn forward(data_dir: &Path, ip: &str, port: &Value) -> Result<u16> {
+    Ok(Client::new(data_dir).forward(&format!("{ip}:{port}"))?)
 }
 
 /// `stead tunnel`: opens and lists the ports of Ingresses, load balancers and Gateways.
@@ -44,7 +44,7 @@ pub fn tunnel(data_dir: &Path) -> Result<()> {
         add("", "all Ingresses", &node.address, &port.into())?;
     }
     for path in ["/api/v1/services", "/apis/gateway.networking.k8s.io/v1/gateways"] {
-        for object in client::get(data_dir, path)?["items"].as_array().into_iter().flatten() {
+        for object in Client::new(data_dir).get(path)?["items"].as_array().into_iter().flatten() {
             let status = &object["status"];
             let ip = status["loadBalancer"]["ingress"][0]["ip"].as_str().or(status["addresses"][0]["value"].as_str());
             let Some(ip) = ip else { continue };

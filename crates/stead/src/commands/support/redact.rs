@@ -10,6 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use regex::Regex;
 use serde_json::Value;
+use stead_client::encoded;
 use stead_maintenance::cluster::{items, text};
 
 const REMOVED: &str = "[removed]";
@@ -75,7 +76,7 @@ impl Redactor {
                 continue;
             }
             let in_json = Value::from(line).to_string();
-            for form in [line, &in_json[1..in_json.len() - 1], &stead_client::client::encoded(line)] {
+            for form in [line, &in_json[1..in_json.len() - 1], &encoded(line)] {
                 if let Some(first) = form.as_bytes().first_chunk() {
                     self.known.entry(*first).or_default().insert(form.into());
                 }

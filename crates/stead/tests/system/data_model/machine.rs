@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use stead_client::Client;
 use stead_json::Value;
 
 use crate::cluster::{Cluster, binary};
@@ -55,7 +56,7 @@ impl Machine {
     }
 
     pub fn server(&self) -> Option<i32> {
-        stead_client::client::get(&self.cluster.data(), "/-/status").ok()?["pid"].as_i64()?.try_into().ok()
+        Client::new(&self.cluster.data()).status().ok()?.pid.try_into().ok()
     }
 
     pub fn replace_disks(&self) {
@@ -92,8 +93,7 @@ impl Machine {
             "volumesnapshots" => "apis/snapshot.storage.k8s.io",
             _ => "api",
         };
-        stead_client::client::get(&self.cluster.data(), &format!("/{group}/v1/namespaces/m/{plural}/{name}"))
-            .unwrap_or_default()
+        Client::new(&self.cluster.data()).get(&format!("/{group}/v1/namespaces/m/{plural}/{name}")).unwrap_or_default()
     }
 
     pub fn directory_of_claim(&self, name: &str) -> Result<PathBuf, String> {

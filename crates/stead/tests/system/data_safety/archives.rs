@@ -89,7 +89,7 @@ fn refused_claims(cluster: &Cluster) {
 fn earlier_releases(cluster: &Cluster) {
     enter(cluster, "old");
     database(cluster, "db", &[], |_| {});
-    let prepared = stead_client::client::get(&cluster.data(), "/-/backup?volumes=true").unwrap();
+    let prepared = stead_client::Client::new(&cluster.data()).get("/-/backup?volumes=true").unwrap();
     let directory = Path::new(prepared["directory"].as_str().unwrap());
     let archive = |name: &str| {
         let mut writer = stead_file_tree::archive::Writer::new(File::create(cluster.dir.join(name)).unwrap());
