@@ -3,7 +3,6 @@
 //! [`Client`] has its calls by path in `requests.rs`, those by key in `objects.rs`, and those of Stead's own routes
 //! beside their types in [`routes`]. `exchange.rs` runs hyper on a connection of `socket.rs`.
 
-pub mod client;
 mod error;
 mod exchange;
 pub mod kubeconfig;

@@ -11,7 +11,6 @@ pub mod down;
 pub mod findings;
 pub mod images;
 pub mod network;
-pub mod paths;
 pub mod pause;
 pub mod problems;
 pub mod safety;

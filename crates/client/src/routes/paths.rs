@@ -1,4 +1,0 @@
-//! The route that probes the network of pods at once.
-
-pub const ROUTE: &str = "/-/paths";
-pub const PROBLEM: &str = "PathBroken";
