@@ -21,6 +21,7 @@ use tokio::time::timeout;
 use crate::Server;
 use crate::node::kubelet_api::{self, Reading};
 use crate::node::{events, usage};
+use crate::peers::routes::FILLS;
 
 const INTERVAL: Duration = Duration::from_secs(30);
 /// Somebody who looks gets measurements this often, and waits a moment for them.
@@ -126,7 +127,7 @@ pub async fn read(server: Arc<Server>, node: String) -> Option<Reading> {
     if server.hosts.get().is_some_and(|hosts| hosts.contains_key(&node)) {
         return task::spawn_blocking(move || kubelet_api::fills(&server, &node)).await.ok()?;
     }
-    serde_json::from_slice(&usage::fetch(&server, &node, "fills").await?).ok()
+    serde_json::from_slice(&usage::fetch(&server, &node, FILLS).await?).ok()
 }
 
 /// A node is believed only about the claims of its own pods.

@@ -37,6 +37,10 @@ use crate::Server;
 use crate::bodies::{Out, json_response};
 use crate::node::usage;
 use crate::peers::PREFIX;
+use crate::peers::routes::{
+    ADDRESSES, FEED, FILLS, IMAGE, IMAGE_SOURCE, JOIN, LEAVE, SERVERS, SNAPSHOTS, SOCKETS, SOURCES, TRUST, USAGE,
+    VOLUME_SECRETS,
+};
 use crate::upload::Upload;
 
 /// The pods of a deleted Node have to end before the server deletes their objects, which it does after 40 s.
@@ -63,8 +67,10 @@ pub(crate) async fn serve(
     parts: Parts,
     body: Upload,
 ) -> Result<Response<Out>, Status> {
-    let route = format!("{} {}", parts.method, &parts.uri.path()[PREFIX.len()..]);
-    let route: Vec<&str> = route.split('/').collect();
+    let path = parts.uri.path()[PREFIX.len()..].to_owned();
+    let path: Vec<&str> = path.split('/').collect();
+    let method = parts.method.clone();
+    let route = (method.as_str(), &path[..]);
     let param = |name: &str| request.options.param(name).unwrap_or_default();
     if !server.role.is_server() || request.user.is_server() {
         let own = server
@@ -72,50 +78,52 @@ pub(crate) async fn serve(
             .get()
             .and_then(|hosts| hosts.keys().next())
             .ok_or_else(|| Status::unavailable("the node is starting"))?;
-        return match route[..] {
-            ["GET usage"] => usage::of_this_machine(server, own).map(json_response),
-            ["GET fills"] => {
+        return match route {
+            ("GET", &[USAGE]) => usage::of_this_machine(server, own).map(json_response),
+            ("GET", &[FILLS]) => {
                 Ok(json_response(stead_json::json!(crate::fills::read(Arc::clone(server), own.clone()).await)))
             }
-            ["GET sockets", pod] => crate::node::sockets::answer(crate::peers::host(server, own)?, pod.into(), request)
-                .await
-                .map(json_response),
-            ["POST snapshots", name] => transfer::send(server, own, name, parts),
-            ["GET image"] => Ok(json_response(images::is_here(server, param("image")).into())),
-            ["POST image"] => images::send(server, param("image"), parts),
-            ["POST transfers"] => crate::volumes::serve_session(server, Route::Transfers, parts),
-            ["POST volumes"] => crate::volumes::serve_session(server, Route::Version1, parts),
-            ["POST group"] => crate::volumes::serve_session(server, Route::Version1Group, parts),
+            ("GET", &[SOCKETS, pod]) => {
+                crate::node::sockets::answer(crate::peers::host(server, own)?, pod.into(), request)
+                    .await
+                    .map(json_response)
+            }
+            ("POST", &[SNAPSHOTS, name]) => transfer::send(server, own, name, parts),
+            ("GET", &[IMAGE]) => Ok(json_response(images::is_here(server, param("image")).into())),
+            ("POST", &[IMAGE]) => images::send(server, param("image"), parts),
+            ("POST", &[name]) => {
+                crate::volumes::serve_session(server, Route::named(name).ok_or_else(Status::no_such_path)?, parts)
+            }
             _ => Err(Status::no_such_path()),
         };
     }
-    if let ["POST servers", name] = route[..] {
+    if let ("POST", &[SERVERS, name]) = route {
         return crate::machines::welcome::welcome(server, &request.user, name).map(json_response);
     }
     let node = stead_apiserver::node_of(&request.user)
         .ok_or_else(|| Status::new(403, "Forbidden", "this path is for nodes"))?;
-    match route[..] {
-        ["POST join"] => {
+    match route {
+        ("POST", &[JOIN]) => {
             let since = parts.headers.get(certificate::SINCE_HEADER).and_then(|value| value.to_str().ok());
             admission::join(server, node, param("taints"), since).await.map(json_response)
         }
-        ["POST leave", uid] => admission::leave(server, node, uid).await.map(json_response),
-        ["GET feed", uid] => feed::serve(server, node, uid, param("instance")),
-        ["GET volume-secrets", volume, what] => {
+        ("POST", &[LEAVE, uid]) => admission::leave(server, node, uid).await.map(json_response),
+        ("GET", &[FEED, uid]) => feed::serve(server, node, uid, param("instance")),
+        ("GET", &[VOLUME_SECRETS, volume, what]) => {
             crate::volumes::secret_for(server, node, volume, what).map(json_response)
         }
-        ["GET trust"] => {
+        ("GET", &[TRUST]) => {
             Ok(json_response(json!(server.certificates.get().map(|own| own.pki.clients.borrow().clone()))))
         }
-        ["POST addresses"] => {
+        ("POST", &[ADDRESSES]) => {
             let (body, _memory) = body.read(server.plane.request_memory()).await?;
             crate::site::leases::serve(server, node, param("links"), &body).await.map(json_response)
         }
-        ["GET image-source"] => {
+        ("GET", &[IMAGE_SOURCE]) => {
             Ok(json_response(json!(images::source(server, node, param("image"), param("pulled") == "true").await)))
         }
-        ["POST image-source", holder] => images::relay(server, node, holder, param("image"), parts).await,
-        ["POST sources", volume] => transfer::source(server, node, volume, parts).await,
+        ("POST", &[IMAGE_SOURCE, holder]) => images::relay(server, node, holder, param("image"), parts).await,
+        ("POST", &[SOURCES, volume]) => transfer::source(server, node, volume, parts).await,
         _ => Err(Status::no_such_path()),
     }
 }

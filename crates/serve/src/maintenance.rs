@@ -10,14 +10,13 @@ use stead_api::Status;
 use crate::Server;
 use crate::bodies::{Out, refusal};
 use crate::peers::remote::PassedOn;
-use crate::peers::{Remote, pipe};
+use crate::peers::routes::MAINTENANCE;
+use crate::peers::{PREFIX, Remote, pipe};
 use crate::volumes::pass_on;
-
-const ROUTE: &str = "/stead/v1/maintenance";
 
 /// On a machine that has joined, `peers::caller` has already refused everybody but servers.
 pub fn is_asked_by_server(server: &Server, parts: &Parts) -> bool {
-    parts.uri.path() == ROUTE
+    parts.uri.path().strip_prefix(PREFIX) == Some(MAINTENANCE)
         && parts.method == Method::POST
         && (!server.role.is_server() || parts.extensions.get::<PassedOn>().is_some())
 }
@@ -40,13 +39,14 @@ async fn connect(server: &Server, machine: &str, parts: Parts) -> Result<Respons
     if machine.is_empty() || crate::peers::host(server, machine).is_ok() {
         return serve_session(server, parts);
     }
+    let path = format!("{PREFIX}{MAINTENANCE}");
     let opened = if let Some(remote) = Remote::find(server, machine) {
-        pipe::open_if_served(&server.outbound, &remote.peer, &remote.url(ROUTE)).await
+        pipe::open_if_served(&server.outbound, &remote.peer, &remote.url(&path)).await
     } else if let Some(servers) = server.role.servers()
         && servers.status().iter().any(|one| one.address == machine)
     {
         let peer = stead_io::client::Peer { only_http1: true, ..servers.peer() };
-        pipe::open_if_served(&server.outbound, &peer, &format!("https://{machine}{ROUTE}")).await
+        pipe::open_if_served(&server.outbound, &peer, &format!("https://{machine}{path}")).await
     } else if server.role.is_server() {
         return Err(Status::bad_request(format!("no machine has a node {machine}; `stead node list` shows them")));
     } else {

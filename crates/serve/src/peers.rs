@@ -2,6 +2,7 @@
 
 pub mod pipe;
 pub mod remote;
+pub mod routes;
 
 use std::sync::Arc;
 

@@ -30,6 +30,7 @@ use crate::Server;
 use crate::bodies::Out;
 use crate::config::Config;
 use crate::mailbox::Mailbox;
+use crate::peers::routes::VOLUME_SECRETS;
 use crate::peers::{PREFIX, Remote, pipe, remote};
 use crate::plane_thread::{Answer, PlaneHandle};
 
@@ -171,7 +172,7 @@ impl Volumes {
         if let Some(link) = self.server()?.role.link() {
             return self.runtime.block_on(link.call(
                 Verb::Get,
-                &format!("{PREFIX}volume-secrets/{volume}/{what}"),
+                &format!("{PREFIX}{VOLUME_SECRETS}/{volume}/{what}"),
                 &Value::Null,
             ));
         }

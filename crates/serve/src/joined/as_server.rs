@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use stead_api::Verb;
-use stead_etcd::own::{Welcome, refuse_foreign_files};
+use stead_etcd::own::refuse_foreign_files;
 use stead_json::Value;
 
 use super::Invitation;
+use crate::machines::welcome::Answer;
+use crate::peers::PREFIX;
+use crate::peers::routes::SERVERS;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -21,13 +24,12 @@ pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
     refuse_foreign_files(dir)?;
     let answer = crate::process::new_runtime()?.block_on(async {
         let (link, _) = super::sign_in(invitation).await?;
-        let answer = link
-            .call(Verb::Create, &format!("{}servers/{}", crate::peers::PREFIX, invitation.name), &Value::Null)
-            .await;
+        let answer = link.call(Verb::Create, &format!("{PREFIX}{SERVERS}/{}", invitation.name), &Value::Null).await;
         answer.context("join with the token")
     })?;
-    // With two links the server may have chosen one that this machine is not on. Earlier releases do not tell.
-    if let Some(endpoint) = answer["endpoint"].as_str().and_then(|text| text.parse().ok()) {
+    let answer: Answer = stead_json::from_value(answer).context("the server's answer is not understood")?;
+    // With two links the server may have chosen one that this machine is not on.
+    if let Some(endpoint) = answer.endpoint.and_then(|text| text.parse().ok()) {
         TcpStream::connect_timeout(&endpoint, CONNECT_TIMEOUT).with_context(|| {
             format!(
                 "the server expects other servers at {endpoint}, which this machine cannot reach; restart the server \
@@ -35,8 +37,7 @@ pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
             )
         })?;
     }
-    let welcome: Welcome = stead_json::from_value(answer).context("the server's answer is not understood")?;
-    welcome.install(dir, kept.is_some())?;
+    answer.welcome.install(dir, kept.is_some())?;
     for name in ["kubeconfig", crate::config::DESCRIPTION] {
         let _ = fs::remove_file(dir.join(name));
     }

@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use crate::config::{Config, Joined};
 use crate::link::Link;
 use crate::peers::PREFIX;
+use crate::peers::routes::FEED;
 use crate::plane_thread::PlaneHandle;
 
 /// The server sends something every three seconds.
@@ -68,7 +69,7 @@ impl Follower {
 
     async fn follow(&self, store: &mut Store) -> Result<News> {
         let request = http::Request::get(self.link.url(&format!(
-            "{PREFIX}feed/{}?instance={}",
+            "{PREFIX}{FEED}/{}?instance={}",
             self.joined.uid,
             self.config.instance().unwrap_or_default()
         )))

@@ -20,6 +20,8 @@ use super::port::Port;
 use crate::auth::rotation::{KEY_EPOCH, SIGNED_BY};
 use crate::link::Link;
 use crate::link::identity_file::{read, save};
+use crate::peers::PREFIX;
+use crate::peers::routes::TRUST;
 use crate::plane_thread::PlaneHandle;
 
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
@@ -74,7 +76,7 @@ pub async fn keep(link: Arc<Link>, dir: PathBuf, plane: PlaneHandle, kubelet: Ar
 
 async fn renew(link: &Link, dir: &Path, kubelet: &Port) -> Result<()> {
     let trust: ClientTrust =
-        stead_json::from_value(link.call(Verb::Get, &format!("{}trust", crate::peers::PREFIX), &Value::Null).await?)?;
+        stead_json::from_value(link.call(Verb::Get, &format!("{PREFIX}{TRUST}"), &Value::Null).await?)?;
     kubelet.trust(&trust)?;
     super::membership::change(dir, |joined| joined.authority = trust.authorities())?;
     link.trust.store(Arc::new(Trust::bundle(trust.authorities().as_bytes())));

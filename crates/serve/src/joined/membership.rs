@@ -18,6 +18,7 @@ use crate::config::local::LocalFlags;
 use crate::config::{Config, Joined, Options};
 use crate::link::Link;
 use crate::peers::PREFIX;
+use crate::peers::routes::LEAVE;
 use crate::preflight;
 
 pub struct Invitation {
@@ -118,7 +119,7 @@ fn check_ranges(config: &Config) -> Result<()> {
 }
 
 async fn delete_node(link: &Link, joined: &Joined) -> Result<()> {
-    link.call(Verb::Create, &format!("{PREFIX}leave/{}", joined.uid), &Value::Null).await.map(drop)
+    link.call(Verb::Create, &format!("{PREFIX}{LEAVE}/{}", joined.uid), &Value::Null).await.map(drop)
 }
 
 /// Deletes the Node of a machine whose pods have been stopped.

@@ -13,6 +13,8 @@ use stead_store::Snapshot;
 use crate::Server;
 use crate::config::local::LocalFlags;
 use crate::config::{Config, Joined, NODE_PREFIX, node_flags};
+use crate::peers::routes::JOIN;
+use crate::peers::{PREFIX, escaped};
 
 /// Creates the Node, and returns the machine's configuration as far as the server decides it.
 pub async fn join(server: &Server, name: &str, taints: &str, certified_since: Option<&str>) -> Result<Value, Status> {
@@ -117,9 +119,5 @@ pub(crate) fn check_name_is_free(snapshot: &Snapshot, name: &str) -> Result<(), 
 
 /// A node has its taints from its first moment, and may not set them itself later.
 pub(crate) fn join_path(flags: &LocalFlags) -> String {
-    format!(
-        "{}join?taints={}",
-        crate::peers::PREFIX,
-        crate::peers::escaped(flags.get(node_flags::TAINTS).map_or("", String::as_str))
-    )
+    format!("{PREFIX}{JOIN}?taints={}", escaped(flags.get(node_flags::TAINTS).map_or("", String::as_str)))
 }

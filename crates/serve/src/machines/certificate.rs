@@ -19,6 +19,7 @@ use stead_store::Snapshot;
 use super::admission::is_member;
 use crate::Server;
 use crate::peers::PREFIX;
+use crate::peers::routes::{FEED, JOIN, LEAVE};
 
 /// The annotation of a CertificateSigningRequest whose certificate has joined.
 const USED: &str = "stead.local/used-to-join";
@@ -60,7 +61,7 @@ impl NodeCertificate {
     pub async fn admit(&self, server: &Server, user: &User, parts: &mut Parts) -> Result<Arc<User>, Status> {
         let mut user = user.clone();
         let route = parts.uri.path().strip_prefix(PREFIX);
-        if route == Some("join") {
+        if route == Some(JOIN) {
             super::welcome::check_address(server)?;
             self.use_for_join(server).await?;
             parts.headers.insert(SINCE_HEADER, self.not_before.into());
@@ -77,7 +78,7 @@ impl NodeCertificate {
             }
             // These two tell a machine that it was removed, upon which it stops its pods.
             (_, Some(route)) => {
-                matches!(route.split_once('/'), Some(("feed" | "leave", uid)) if !is_member(&head, &self.node, uid))
+                matches!(route.split_once('/'), Some((FEED | LEAVE, uid)) if !is_member(&head, &self.node, uid))
             }
             (Standing::Foreign, None) => true,
             // A kubelet registers by itself.

@@ -21,6 +21,7 @@ use tokio::runtime::Handle;
 
 use crate::Server;
 use crate::bodies::Out;
+use crate::peers::routes::{IMAGE, IMAGE_SOURCE};
 use crate::peers::{PREFIX, Remote, escaped, pipe};
 
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
@@ -46,14 +47,14 @@ fn fetch(server: &Arc<Server>, runtime: &Handle, own: &Host, image: &str, was_pu
         Some(_) if server.plane.outage().is_some() => None,
         Some(link) => stead_json::from_value(runtime.block_on(link.call(
             Verb::Get,
-            &format!("{PREFIX}image-source{query}"),
+            &format!("{PREFIX}{IMAGE_SOURCE}{query}"),
             &Value::Null,
         ))?)?,
         None => runtime.block_on(source(server, own.node(), image, was_pulled)),
     };
     let Some(holder) = holder else { return Ok(false) };
     let (url, peer) = match (link, Remote::find(server, &holder)) {
-        (Some(link), _) => (link.url(&format!("{PREFIX}image-source/{holder}{query}")), link.peer()),
+        (Some(link), _) => (link.url(&format!("{PREFIX}{IMAGE_SOURCE}/{holder}{query}")), link.peer()),
         (None, Some(node)) => (node.url(&path(image)), node.peer),
         (None, None) => return Ok(false),
     };
@@ -68,7 +69,7 @@ fn fetch(server: &Arc<Server>, runtime: &Handle, own: &Host, image: &str, was_pu
 }
 
 fn path(image: &str) -> String {
-    format!("{PREFIX}image?image={}", escaped(image))
+    format!("{PREFIX}{IMAGE}?image={}", escaped(image))
 }
 
 /// The policies with which the pods of a node ask for an image, without `Always`, which means the registry.

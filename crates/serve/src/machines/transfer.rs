@@ -18,6 +18,7 @@ use tokio::runtime::Handle;
 
 use crate::Server;
 use crate::bodies::Out;
+use crate::peers::routes::{SNAPSHOTS, SOURCES};
 use crate::peers::{PREFIX, Remote, host, pipe};
 
 /// A volume that waits for a copy from another node.
@@ -40,7 +41,7 @@ impl Order {
     }
 
     fn path(&self) -> String {
-        format!("{PREFIX}snapshots/{}", self.source)
+        format!("{PREFIX}{SNAPSHOTS}/{}", self.source)
     }
 }
 
@@ -70,7 +71,7 @@ fn fetch(server: &Server, runtime: &Handle, own: &Host, to: &Path) -> Result<boo
     }
     let Some(order) = Order::of(server, &volume) else { return Ok(false) };
     let (url, peer) = match (server.role.link(), Remote::find(server, &order.from_node)) {
-        (Some(link), _) => (link.url(&format!("{PREFIX}sources/{volume}")), link.peer()),
+        (Some(link), _) => (link.url(&format!("{PREFIX}{SOURCES}/{volume}")), link.peer()),
         (None, Some(node)) => (node.url(&order.path()), node.peer),
         (None, None) => return Ok(false),
     };

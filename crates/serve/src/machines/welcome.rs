@@ -1,7 +1,9 @@
 //! The server's end of `stead join --server`.
 
 use anyhow::Result;
+use serde::{Deserialize, Serialize};
 use stead_api::{Status, User};
+use stead_etcd::own::Welcome;
 use stead_json::{Value, json};
 
 use crate::{Role, Server};
@@ -11,6 +13,14 @@ pub const SERVERS_GROUP: &str = "system:bootstrappers:stead:servers";
 
 pub const NO_ADDRESS: &str = "the server has no default route and no site address, so it cannot tell at which address \
     others reach it; before a machine joins, restart the server with `stead up --listen-address IP`";
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Answer {
+    #[serde(flatten)]
+    pub welcome: Welcome,
+    /// Where the server expects other servers. Earlier releases do not tell.
+    pub endpoint: Option<String>,
+}
 
 /// Other machines would look for a server with a loopback address on themselves.
 pub(super) fn check_address(server: &Server) -> Result<(), Status> {
@@ -35,7 +45,5 @@ pub(crate) fn welcome(server: &Server, user: &User, name: &str) -> Result<Value,
     crate::machines::admission::check_name_is_free(&server.plane.head().store.snapshot, name)?;
     check_address(server)?;
     let welcome = etcd.welcome(name, *servers.address().ip()).map_err(|error| Status::internal(error.to_string()))?;
-    let mut answer = json!(welcome);
-    answer["endpoint"] = json!(servers.address().to_string());
-    Ok(answer)
+    Ok(json!(Answer { welcome, endpoint: Some(servers.address().to_string()) }))
 }

@@ -12,6 +12,7 @@ use stead_host::Host;
 use stead_net::proxy::Protocol;
 
 use crate::Server;
+use crate::peers::routes::SOCKETS;
 
 /// This leaves time for one retransmission of the first packet.
 const TIMEOUT: Duration = Duration::from_millis(1500);
@@ -46,7 +47,7 @@ pub fn look(host: &Host, pod: &str, test: Option<Test>) -> Option<Sockets> {
 /// The same on another machine. `None` also if that is out of reach or runs an earlier release.
 pub async fn ask(server: &Server, node: &str, pod: &str, test: Option<Test>) -> Option<Sockets> {
     let query = test.map(|test| format!("?port={}&http={}", test.port, test.greeting == Greeting::Http));
-    let route = format!("sockets/{pod}{}", query.unwrap_or_default());
+    let route = format!("{SOCKETS}/{pod}{}", query.unwrap_or_default());
     serde_json::from_slice(&super::usage::fetch(server, node, &route).await?).ok()
 }
 

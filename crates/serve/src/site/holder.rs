@@ -26,6 +26,8 @@ use super::chance;
 use super::messages::{Answer, Assignment, Report, Use};
 use crate::config::Config;
 use crate::down::Containers;
+use crate::peers::PREFIX;
+use crate::peers::routes::ADDRESSES;
 use crate::{Role, Server};
 
 const REPORT_EVERY: Duration = Duration::from_millis(250);
@@ -312,7 +314,7 @@ impl Holder {
             own: self.site_links().iter().map(|link| link.address).collect(),
             claims: self.claims.iter().map(|(address, claim)| (*address, use_of(claim))).collect(),
         };
-        let path = format!("{}addresses?links={links}", crate::peers::PREFIX);
+        let path = format!("{PREFIX}{ADDRESSES}?links={links}");
         match &server.role {
             Role::Joined(link) => Answer::parse(&link.call(Verb::Create, &path, &json!(report)).await.ok()?),
             Role::OneOfSeveral { servers, .. } if server.plane.is_following() => {
