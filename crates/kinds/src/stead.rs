@@ -73,6 +73,13 @@ macro_rules! own_kind {
                 reading::spec(object)
             }
 
+            /// Changes only the fields that differ, so those of a later release stay.
+            pub fn write_to(&self, object: &mut Value) -> Result<(), Unreadable> {
+                let before = $spec::of_value(object)?;
+                writing::apply(&mut object["spec"], &writing::encode(&before), &writing::encode(self));
+                Ok(())
+            }
+
             /// A new object with this spec.
             pub fn object(&self, metadata: Value) -> Value {
                 let spec = writing::encode(self);

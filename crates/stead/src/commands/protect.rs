@@ -9,6 +9,9 @@ use stead_cli::flags::Protect;
 use stead_client::{Client, kubeconfig, rights};
 use stead_json::{Value, json};
 use stead_kinds::cronjob::schedule::Schedule;
+use stead_kinds::stead::Phase;
+use stead_kinds::stead::repository::{Mode, RepositorySpec, RepositoryStatus};
+use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus};
 use stead_safety::protection::Protection;
 
 use crate::tell;
@@ -44,7 +47,7 @@ pub fn run(asked: &Protect) -> Result<()> {
     }
     if asked.print {
         let mut schedule = protection.schedule();
-        customize(&mut schedule, asked);
+        customize(&mut schedule, asked, &protection)?;
         tell!("{}", print_yaml(&schedule).trim_end());
         return Ok(());
     }
@@ -53,8 +56,8 @@ pub fn run(asked: &Protect) -> Result<()> {
     let schedule = write_schedule(asked, &protection)?;
     let name = schedule["metadata"]["name"].as_str().unwrap_or_default();
     start_first_backup(data_dir, &protection, &schedule)?;
-    let spec = &schedule["spec"];
-    tell!("SetBackup {name} backs {set} up at {} (UTC). `stead status` says what {set} survives.", spec["schedule"]);
+    let times = json!(BackupSpec::of_value(&schedule)?.schedule);
+    tell!("SetBackup {name} backs {set} up at {times} (UTC). `stead status` says what {set} survives.");
     if asked.to.is_none() {
         tell!(
             "These backups share the disks of the volumes. Against a lost machine, name a BackupRepository with --to."
@@ -67,15 +70,22 @@ fn is_name(text: &str) -> bool {
     stead_api::names::dns1123_subdomain(text).is_empty()
 }
 
+struct Existing {
+    spec: BackupSpec,
+    object: Value,
+}
+
 /// The schedules and the backups of the whole set in the same place.
-fn existing(data_dir: &Path, protection: &Protection) -> Result<Vec<Value>> {
-    let mut all: Vec<Value> = Client::new(data_dir).list(&protection.collection())?;
-    all.retain(|one| {
-        let spec = &one["spec"];
-        spec["statefulSet"] == *protection.set
-            && spec["repository"].as_str() == protection.repository
-            && spec["ordinal"].is_null()
-    });
+fn existing(data_dir: &Path, protection: &Protection) -> Result<Vec<Existing>> {
+    let own = BackupSpec::of_value(&protection.backup())?;
+    let mut all = Vec::new();
+    for object in Client::new(data_dir).list(&protection.collection())? {
+        if let Ok(spec) = BackupSpec::of_value(&object)
+            && spec.is_like(&own)
+        {
+            all.push(Existing { spec, object });
+        }
+    }
     Ok(all)
 }
 
@@ -85,15 +95,12 @@ fn write_schedule(asked: &Protect, protection: &Protection) -> Result<Value> {
     let client = Client::new(data_dir);
     let own_name = protection.name();
     for _ in 0..ATTEMPTS_MAX {
-        let schedules = existing(data_dir, protection)?.into_iter().filter(|one| one["spec"]["schedule"].is_string());
-        let found = schedules.min_by_key(|one| one["metadata"]["name"] != *own_name);
+        let schedules = existing(data_dir, protection)?.into_iter().filter(|one| one.spec.schedule.is_some());
+        let found = schedules.map(|one| one.object).min_by_key(|one| one["metadata"]["name"] != *own_name);
         let collection = protection.collection();
         let name = found.as_ref().and_then(|found| found["metadata"]["name"].as_str()).map(str::to_owned);
         let mut schedule = found.unwrap_or_else(|| protection.schedule());
-        if schedule["spec"].get("drill").is_none() {
-            schedule["spec"]["drill"] = protection.schedule()["spec"]["drill"].clone();
-        }
-        customize(&mut schedule, asked);
+        customize(&mut schedule, asked, protection)?;
         let written = match name {
             Some(name) => client.replace(&format!("{collection}/{name}"), &schedule),
             None => client.create(&collection, &schedule),
@@ -109,12 +116,12 @@ fn write_schedule(asked: &Protect, protection: &Protection) -> Result<Value> {
 /// It also follows a first backup that has failed, or whose drill has, so that a corrected `--check` is tried at once.
 fn start_first_backup(data_dir: &Path, protection: &Protection, schedule: &Value) -> Result<()> {
     let mut backups = existing(data_dir, protection)?;
-    backups.retain(|one| one["spec"]["schedule"].is_null());
-    let has_failed = |status: &Value| {
-        status["drillError"].is_string() || matches!(status["phase"].as_str(), Some("Failed" | "Unavailable"))
+    backups.retain(|one| one.spec.schedule.is_none());
+    let has_failed = |status: BackupStatus| {
+        status.drill_error.is_some() || matches!(status.phase, Phase::Failed | Phase::Unavailable)
     };
-    let is_first = |one: &Value| one["spec"]["drill"].is_object() && !has_failed(&one["status"]);
-    if schedule["status"]["lastSuccessfulTime"].is_string() || backups.iter().any(is_first) {
+    let is_first = |one: &Existing| one.spec.drill.is_some() && !has_failed(BackupStatus::of_value(&one.object));
+    if BackupStatus::of_value(schedule).last_successful_time.is_some() || backups.iter().any(is_first) {
         return Ok(());
     }
     let first = Client::new(data_dir).create(&protection.collection(), &protection.first_backup(schedule))?;
@@ -125,17 +132,21 @@ fn start_first_backup(data_dir: &Path, protection: &Protection, schedule: &Value
     Ok(())
 }
 
-fn customize(schedule: &mut Value, asked: &Protect) {
-    let spec = &mut schedule["spec"];
+fn customize(schedule: &mut Value, asked: &Protect, protection: &Protection) -> Result<()> {
+    let mut spec = BackupSpec::of_value(schedule)?;
+    if spec.drill.is_none() {
+        spec.drill = BackupSpec::of_value(&protection.schedule())?.drill;
+    }
     if let Some(times) = &asked.schedule {
-        spec["schedule"] = json!(times);
+        spec.schedule = Some(times.clone());
     }
     if let Some(count) = asked.keep {
-        spec["keep"] = json!(count);
+        spec.rules.keep = Some(count as usize);
     }
     if let Some(command) = &asked.check {
-        spec["drill"]["command"] = json!(["sh", "-c", command]);
+        spec.drill.get_or_insert_default().command = Some(vec!["sh".into(), "-c".into(), command.clone()]);
     }
+    Ok(spec.write_to(schedule)?)
 }
 
 /// A schedule with a typing error would fail only at its first time.
@@ -155,10 +166,14 @@ fn check_targets(asked: &Protect, protection: &Protection) -> Result<()> {
         Err(error) if error.code() == Some(403) => return Ok(()),
         found => found?,
     };
-    let failure = &repository["status"]["openError"];
-    ensure!(failure.is_null(), "the repository {name} does not open: {failure}");
-    let spec = &repository["spec"];
-    let is_open = spec["namespaces"].as_array().is_none_or(|all| all.iter().any(|one| one == *namespace));
-    ensure!(is_open && spec["access"] != "ReadOnly", "the repository {name} takes no backups of {namespace}");
+    if let Some(why) = RepositoryStatus::of_value(&repository).open_error {
+        bail!("the repository {name} does not open: {}", json!(why));
+    }
+    // The server is left to judge a spec of a later release.
+    let Ok(spec) = RepositorySpec::of_value(&repository) else { return Ok(()) };
+    ensure!(
+        spec.is_for(namespace) && spec.access != Mode::ReadOnly,
+        "the repository {name} takes no backups of {namespace}"
+    );
     Ok(())
 }

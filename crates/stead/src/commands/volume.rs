@@ -14,7 +14,7 @@ use anyhow::{Result, bail, ensure};
 use stead_cli::flags::Volumes;
 use stead_client::{Client, Error};
 use stead_json::{Value, json};
-use stead_kinds::persistentvolume::moves::{Move, Phase};
+use stead_kinds::persistentvolume::moves::{Move, MoveSpec, Phase};
 use stead_transfer::protocol::{Answer, Order, unexpected};
 use stead_transfer_io::session::Session;
 
@@ -59,7 +59,7 @@ fn list(data_dir: &Path, is_json: bool) -> Result<()> {
             Err(error) => complain!("stead: node {node}: {error:#}"),
         }
     }
-    let backups = client.get("/apis/stead.local/v1/setbackups")?;
+    let backups = volumes::complete_backups(client)?;
     let subjects = client.safety()?.items;
     let mut answers = BTreeMap::new();
     for subject in &subjects {
@@ -103,8 +103,8 @@ fn measure(data_dir: &Path, node: &str) -> Result<BTreeMap<String, u64>> {
 /// The move goes on if this command is interrupted.
 fn move_claim(data_dir: &Path, namespace: &str, claim: &str, to: &str) -> Result<()> {
     let client = Client::new(data_dir);
-    let object = json!({"apiVersion": "stead.local/v1", "kind": "VolumeMove", "metadata": {"generateName": "move-"},
-        "spec": {"namespace": namespace, "claim": claim, "to": to}});
+    let spec = MoveSpec { namespace: namespace.into(), claim: claim.into(), to: Some(to.into()), rebalance: false };
+    let object = spec.object(json!({"generateName": "move-"}));
     let begin = Instant::now();
     let made = client.create(MOVES, &object)?;
     let name = made["metadata"]["name"].as_str().unwrap_or_default();

@@ -7,6 +7,8 @@ use anyhow::{Result, bail, ensure};
 use stead_client::{Client, Error, encoded};
 use stead_control::facts::backup::DRILL_REQUEST;
 use stead_json::{Value, json};
+use stead_kinds::stead::drill::DrillPhase;
+use stead_kinds::stead::set_backup::BackupStatus;
 
 use crate::terminal::progress::during;
 use crate::{complain, tell};
@@ -26,30 +28,35 @@ pub fn run(data_dir: &Path, backup: &str) -> Result<()> {
     let patch = json!({"metadata": {"annotations": {DRILL_REQUEST: stead_host::workspace::new_uuid()?}}});
     client.patch(&path, &patch)?;
     let status = during("running the drill", |_| await_result(data_dir, &path))?;
-    let drill = &status["drill"];
-    if let Some(message) = drill["message"].as_str() {
+    let drill = &status.drill;
+    if let Some(message) = &drill.message {
         complain!("stead: {message}");
     }
-    if let Some(namespace) = drill["namespace"].as_str() {
+    if let Some(namespace) = &drill.namespace {
         during("removing the drill's namespace", |_| await_removal(data_dir, namespace))?;
     }
-    if let Some(why) = status["drillError"].as_str() {
+    if let Some(why) = &status.drill_error {
         bail!("the drill has failed: {why}");
     }
-    let proven = drill["backup"].as_str().unwrap_or(name);
-    tell!("backup {proven} is proven: ready after {} s, done after {} s", drill["restoreSeconds"], drill["seconds"]);
+    let proven = drill.backup.as_deref().unwrap_or(name);
+    tell!(
+        "backup {proven} is proven: ready after {} s, done after {} s",
+        drill.restore_seconds.unwrap_or(0),
+        drill.seconds.unwrap_or(0)
+    );
     Ok(())
 }
 
 /// If another command has replaced the request, both get the result of that later one.
-fn await_result(data_dir: &Path, path: &str) -> Result<Value> {
+fn await_result(data_dir: &Path, path: &str) -> Result<BackupStatus> {
     loop {
         let backup = Client::new(data_dir).get(path)?;
         let request = &backup["metadata"]["annotations"][DRILL_REQUEST];
         ensure!(request.is_string(), "the request for the drill was withdrawn");
-        let drill = &backup["status"]["drill"];
-        if drill["request"] == *request && matches!(drill["phase"].as_str(), Some("Passed" | "Failed")) {
-            return Ok(backup["status"].clone());
+        let status = BackupStatus::of_value(&backup);
+        let has_ended = matches!(status.drill.phase, Some(DrillPhase::Passed | DrillPhase::Failed));
+        if has_ended && status.drill.request.as_deref() == request.as_str() {
+            return Ok(status);
         }
         std::thread::sleep(LOOK_EVERY);
     }

@@ -15,7 +15,9 @@ use stead_backup_restic::{
 use stead_cli::flags::Backup as Flags;
 use stead_client::Client;
 use stead_io::channel::Watcher;
-use stead_json::json;
+use stead_json::{Value, json};
+use stead_kinds::patch;
+use stead_kinds::stead::repository::RepositoryStatus;
 use stead_transfer::protocol::{Answer, ClusterBackup, Order, unexpected};
 use stead_transfer_io::session::Session;
 
@@ -230,13 +232,12 @@ pub fn forget(asked: &Flags, url: &str, id: &str) -> Result<()> {
 
 /// Has a cluster on this machine list the repository again, so that it stops counting on backups that are gone.
 fn ask_to_reopen(data_dir: &Path, access: &Access) {
-    let client = Client::new(data_dir);
     const REPOSITORIES: &str = "/apis/stead.local/v1/backuprepositories";
-    let all = client.get(REPOSITORIES).unwrap_or_default();
-    for repository in stead_control::facts::list(&all["items"]) {
-        if repository["status"]["id"].as_str() == access.id.as_deref() {
+    let client = Client::new(data_dir);
+    for repository in client.list::<Value>(REPOSITORIES).unwrap_or_default() {
+        if RepositoryStatus::of_value(&repository).id == access.id {
             let path = format!("{REPOSITORIES}/{}/status", repository["metadata"]["name"].as_str().unwrap_or_default());
-            let patch = json!({"status": {"observedGeneration": null}});
+            let patch = json!({"status": Value::from(patch!(RepositoryStatus { observed_generation: None }))});
             // Without this, the cluster does so within an hour.
             let _ = client.patch(&path, &patch);
         }

@@ -11,10 +11,10 @@ use stead_backup_format::inventory::snapshot_of;
 use stead_backup_format::manifest::Manifest;
 use stead_backup_restic::{Access, Backup, Identity, Member, RECORD, Run, keep_one_cluster};
 use stead_cli::flags::Recover;
-use stead_control::facts::list;
 use stead_control::names::{NODE, VOLUME};
 use stead_host::workspace::Workspace;
 use stead_json::Value;
+use stead_kinds::stead::set_backup::BackupStatus;
 use stead_recovery::findings::{Saved, Volume};
 
 use super::objects::Objects;
@@ -213,7 +213,8 @@ impl Entry {
         let stored = Stored { access: access.clone(), id: backup.id.clone(), contents: Contents::default() };
         stored.read(vec![Member { name: RECORD.into(), path: record.clone(), stamps: None }])?;
         let object: Value = serde_json::from_slice(&fs::read(record.join("setbackup.json"))?)?;
-        let claims = list(&object["status"]["volumes"]).iter().filter_map(|volume| volume["claim"].as_str());
+        let status = BackupStatus::of_value(&object);
+        let claims = status.volumes.iter().map(|volume| volume.claim.as_str());
         Ok(claims.map(|claim| (format!("{}/{claim}", backup.namespace), format!("claims/{claim}"))).collect())
     }
 }

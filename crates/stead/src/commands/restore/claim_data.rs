@@ -9,6 +9,7 @@ use stead_backup_restic::{Member, RECORD, Run, Task};
 use stead_cli::flags::Restore;
 use stead_control::facts::list;
 use stead_json::Value;
+use stead_kinds::stead::set_backup::BackupStatus;
 
 use super::claims::volume_key;
 use super::stored::{Stored, choose_cluster};
@@ -69,18 +70,18 @@ impl ClaimData {
     fn of_set(stored: Stored, key: &Key, record: &Path) -> Result<ClaimData> {
         stored.read(vec![Member { name: RECORD.into(), path: record.into(), stamps: None }])?;
         let backup: Value = serde_json::from_slice(&std::fs::read(record.join("setbackup.json"))?)?;
-        let status = &backup["status"];
-        let entry = |field: &str| list(&status[field]).iter().find(|one| one["claim"] == *key.name);
-        if let Some(reason) = entry("leftOut").and_then(|entry| entry["reason"].as_str()) {
-            complain!("stead: claim {}: {reason}", key.name);
+        let status = BackupStatus::of_value(&backup);
+        if let Some(gap) = status.left_out.iter().find(|one| one.claim == *key.name) {
+            complain!("stead: claim {}: {}", key.name, gap.reason);
         }
-        let volume = entry("volumes").with_context(|| lacks(key))?;
-        let templates = list(&status["statefulSet"]["spec"]["volumeClaimTemplates"]);
-        let claim = templates.iter().find(|one| one["metadata"]["name"] == volume["template"]).unwrap_or(volume);
+        let volume = status.volume_of(&key.name).with_context(|| lacks(key))?;
+        let templates = list(&status.set_spec()["volumeClaimTemplates"]);
+        let template = templates.iter().find(|one| one["metadata"]["name"].as_str() == volume.template.as_deref());
+        let spec = template.map(|template| &template["spec"]).or(volume.spec.as_ref());
         Ok(ClaimData {
             member: format!("claims/{}", key.name),
-            is_block: claim["spec"]["volumeMode"] == "Block",
-            size: volume["size"].clone(),
+            is_block: spec.is_some_and(|spec| spec["volumeMode"] == "Block"),
+            size: volume.size.as_str().into(),
             holder: Holder::Repository(Box::new(stored)),
         })
     }

@@ -16,6 +16,7 @@ use stead_control::names::{
 };
 use stead_json::Value;
 use stead_kinds::defaulting::put;
+use stead_kinds::stead::set_backup::BackupSpec;
 
 use super::MANAGER;
 use super::selection::{Objects, fresh};
@@ -58,8 +59,8 @@ pub fn needed(all: &Objects, chosen: &Objects) -> Objects {
 /// The objects for the whole cluster that name the namespace, and the repositories of its backups.
 pub fn related(all: &Objects, chosen: &Objects, namespace: &str) -> Objects {
     let backups = chosen.iter().filter(|(key, _)| key.kind == SET_BACKUP);
-    let repositories: BTreeSet<&str> =
-        backups.filter_map(|(_, backup)| backup["spec"]["repository"].as_str()).collect();
+    let repositories: BTreeSet<String> =
+        backups.filter_map(|(_, backup)| BackupSpec::of_value(backup).ok()?.repository).collect();
     let mut related = Objects::new();
     for (key, object) in all.iter().filter(|(key, _)| FOR_ALL.contains(&key.kind)) {
         if texts(object, "namespace").contains(&namespace)

@@ -21,6 +21,7 @@ use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::{DIRECTORY_MADE, RESTORED_FOR};
 use stead_kinds::persistentvolume::disks::{self, DISKS, Sizes};
 use stead_kinds::persistentvolume::moves::TRANSFERS;
+use stead_kinds::stead::set_backup::BackupSpec;
 use stead_transfer::protocol::{Fetch, Order};
 use stead_transfer_io::session::Session;
 
@@ -198,11 +199,15 @@ impl<'a> Directories<'a> {
             Ok(self.client.object(&Key::new(kind, self.namespace, name))?.unwrap_or_default())
         };
         let backup = &meta["labels"][stead_control::facts::backup::RETAINED_ID];
+        let may_need_it = |one: &Value| match BackupSpec::of_value(one) {
+            Ok(spec) => spec.retained_from.as_deref() == backup.as_str(),
+            // In doubt the data stays.
+            Err(_) => true,
+        };
         Ok(meta["deletionTimestamp"].is_string()
             || user(CLAIM, "claimRef")?["spec"]["volumeName"] == meta["name"]
             || user(SNAPSHOT, "volumeSnapshotRef")?["spec"]["source"]["volumeSnapshotContentName"] == meta["name"]
-            || backup.is_string()
-                && self.client.objects(SET_BACKUP, "")?.iter().any(|one| one["spec"]["retainedFrom"] == *backup))
+            || backup.is_string() && self.client.objects(SET_BACKUP, "")?.iter().any(may_need_it))
     }
 }
 

@@ -13,6 +13,7 @@ use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 
 use super::claims::PROVISIONED_BY;
+use super::selection::is_schedule;
 
 /// Where workloads have the spec of their pods.
 const POD_SPECS: [&str; 3] = ["/spec", "/spec/template/spec", "/spec/jobTemplate/spec/template/spec"];
@@ -65,7 +66,7 @@ pub fn renamed(backup: &Contents, from: &str, to: &str) -> Contents {
 /// Why a copy must not have this object.
 pub fn reason_to_leave_out(kind: &str, object: &Value) -> Option<&'static str> {
     let pods = || POD_SPECS.iter().filter_map(|path| object.pointer(path));
-    if kind == SET_BACKUP && object["spec"]["schedule"].is_string() {
+    if kind == SET_BACKUP && is_schedule(object) {
         Some("a copy runs no schedule of backups")
     } else if kind == INGRESS || kind.ends_with(".gateway.networking.k8s.io") {
         Some("it could take the original's requests")

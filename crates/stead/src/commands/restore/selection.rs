@@ -14,6 +14,8 @@ use stead_control::names::{
 };
 use stead_json::Value;
 use stead_kinds::defaulting::put;
+use stead_kinds::stead::Phase;
+use stead_kinds::stead::set_backup::{BackupSpec, SetBackup};
 
 /// Controllers and clients write these again.
 const DERIVED: [&str; 4] = ["events", "events.events.k8s.io", "leases.coordination.k8s.io", "controllerrevisions.apps"];
@@ -133,17 +135,31 @@ pub fn reason_to_leave_out(kind: &str, object: &Value) -> Option<&'static str> {
         }
         (SET_RESTORE, _) => Some("it would restore its backup again"),
         (GROUP_SNAPSHOT, _) => Some("its VolumeSnapshots come back one by one"),
-        (SET_BACKUP, _) if status["id"].is_string() => Some("a SetRestore finds it in its repository"),
-        (SET_BACKUP, phase) if is_copy(kind, object) && !["Ready", "Unavailable"].contains(&phase) => {
-            Some("it was not complete")
-        }
+        (SET_BACKUP, _) => reason_against_backup(object),
         _ => None,
     }
 }
 
+fn reason_against_backup(object: &Value) -> Option<&'static str> {
+    let Ok(SetBackup { spec, status }) = SetBackup::of_value(object) else {
+        return Some("this release cannot read it");
+    };
+    if status.id.is_some() {
+        Some("a SetRestore finds it in its repository")
+    } else if spec.schedule.is_none() && !matches!(status.phase, Phase::Ready | Phase::Unavailable) {
+        Some("it was not complete")
+    } else {
+        None
+    }
+}
+
+pub fn is_schedule(backup: &Value) -> bool {
+    BackupSpec::of_value(backup).is_ok_and(|spec| spec.schedule.is_some())
+}
+
 /// Whether an object stands for data of a certain moment.
 pub fn is_copy(kind: &str, object: &Value) -> bool {
-    kind == SNAPSHOT || kind == SET_BACKUP && object["spec"]["schedule"].is_null()
+    kind == SNAPSHOT || kind == SET_BACKUP && !is_schedule(object)
 }
 
 pub fn is_token(object: &Value) -> bool {

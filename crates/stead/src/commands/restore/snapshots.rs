@@ -5,7 +5,6 @@ use anyhow::Result;
 use stead_api::Key;
 use stead_client::Client;
 use stead_control::facts::backup::MANAGED_BY;
-use stead_control::facts::list;
 use stead_control::names::{DIRECTORY_PROVISIONER, SNAPSHOT, SNAPSHOT_CONTENT};
 use stead_control::retained_backup;
 use stead_control::snapshot::{API_VERSION, CONTENT_BOUND};
@@ -13,7 +12,7 @@ use stead_control::snapshot_content::{SIZE, TAKEN_AT};
 use stead_host::workspace::new_uuid;
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
-use stead_kinds::stead::set_backup::{RetainedRecord, SetBackup};
+use stead_kinds::stead::set_backup::{BackupStatus, CopiedClaim, RetainedRecord, SetBackup};
 
 use super::MANAGER;
 use super::directories::{Directories, Directory};
@@ -33,11 +32,11 @@ pub fn contents<'a>(all: &'a Objects, key: &Key, object: &Value) -> Option<Vec<(
     if key.kind == SNAPSHOT {
         return Some(vec![content_of(object)?]);
     }
-    let of_volume = |volume: &Value| {
-        let found = content_of(all.get(&Key::new(SNAPSHOT, &key.namespace, volume["snapshot"].as_str()?))?);
-        found.filter(|(content, _)| volume["content"].is_null() || volume["content"] == content["metadata"]["name"])
+    let of_volume = |volume: &CopiedClaim| {
+        let found = content_of(all.get(&Key::new(SNAPSHOT, &key.namespace, volume.snapshot.as_deref()?))?);
+        found.filter(|(content, _)| volume.content.as_deref().is_none_or(|name| content["metadata"]["name"] == name))
     };
-    list(&object["status"]["volumes"]).iter().map(of_volume).collect()
+    BackupStatus::of_value(object).volumes.iter().map(of_volume).collect()
 }
 
 /// Returns false, and creates nothing, if the archive does not have all of the data.
@@ -56,9 +55,10 @@ pub fn create(client: Client, all: &Objects, directories: &Directories, key: &Ke
             volume.content = content["metadata"]["name"].as_str().map(str::to_owned);
             content["metadata"]["labels"][stead_control::facts::backup::RETAINED_ID] = json!(id);
         }
+        backup.spec.retained_from = Some(id);
+        backup.spec.write_to(&mut new)?;
         contents[0]["metadata"]["annotations"][retained_backup::RECORD] =
             json!(RetainedRecord::new(&key.name, backup).to_json());
-        new["spec"]["retainedFrom"] = json!(id);
     }
     for ((_, directory), content) in found.into_iter().zip(contents) {
         directories.install(directory, SNAPSHOT_CONTENT, content)?;

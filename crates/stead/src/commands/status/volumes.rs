@@ -12,6 +12,8 @@ use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, LAST_BACKUP};
 use stead_kinds::persistentvolume::identity::NOTICE;
 use stead_kinds::persistentvolume::moves::{FOLLOW_POD, Move, Phase};
 use stead_kinds::persistentvolume::replicas::DETAILS;
+use stead_kinds::stead::Phase as BackupPhase;
+use stead_kinds::stead::set_backup::BackupStatus;
 
 const CLAIMS_NAMED_MAX: usize = 10;
 const WAITS: &str = "waits for its node";
@@ -53,6 +55,19 @@ pub fn of_claims(data_dir: &Path) -> Result<Vec<Volume>> {
     Ok(items(&claims)
         .filter_map(|claim| Volume::of(claim, by_claim.get(&claim["metadata"]["uid"].as_str())?, &moves))
         .collect())
+}
+
+/// By namespace.
+pub fn complete_backups(client: Client) -> Result<BTreeMap<String, Vec<BackupStatus>>> {
+    let mut all: BTreeMap<String, Vec<BackupStatus>> = BTreeMap::new();
+    for backup in client.list::<Value>("/apis/stead.local/v1/setbackups")? {
+        let status = BackupStatus::of_value(&backup);
+        if status.phase == BackupPhase::Ready {
+            let namespace = backup["metadata"]["namespace"].as_str().unwrap_or_default();
+            all.entry(namespace.into()).or_default().push(status);
+        }
+    }
+    Ok(all)
 }
 
 impl Volume {
@@ -108,16 +123,10 @@ impl Volume {
 
     /// Takes the time of the newest complete SetBackup with this claim, if that is later than the last backup of the
     /// cluster.
-    pub fn note_backups(&mut self, list: &Value) {
-        let has_it = |status: &&Value| {
-            status["volumes"].as_array().into_iter().flatten().any(|volume| volume["claim"] == *self.claim)
-        };
-        let own = items(list).filter(|one| one["metadata"]["namespace"] == *self.namespace).map(|one| &one["status"]);
-        let times = own
-            .filter(|status| status["phase"] == "Ready")
-            .filter(has_it)
-            .filter_map(|status| status["startTime"].as_str()?.parse().ok());
-        let newest = times.max().map(|time: jiff::Timestamp| format!("{time:.0}"));
+    pub fn note_backups(&mut self, complete: &BTreeMap<String, Vec<BackupStatus>>) {
+        let own = complete.get(&self.namespace).into_iter().flatten();
+        let times = own.filter(|one| one.volume_of(&self.claim).is_some()).filter_map(|one| one.start_time);
+        let newest = times.max().map(|time| format!("{time:.0}"));
         self.last_backup = self.last_backup.take().max(newest);
     }
 }

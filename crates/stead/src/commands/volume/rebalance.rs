@@ -8,9 +8,9 @@ use stead_client::{Client, Error, encoded};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::moves::{Move, MoveSpec, Phase};
 
+use super::MOVES;
 use crate::tell;
 
-const MOVES: &str = "/apis/stead.local/v1/volumemoves";
 const POLL: Duration = Duration::from_millis(250);
 
 /// The move that is under way goes on if this command is interrupted.
