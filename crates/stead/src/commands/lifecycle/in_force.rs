@@ -114,6 +114,8 @@ fn changes(flag: &str, how: Change) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use stead_client::profile::DATA_DIR;
+
     use super::*;
 
     fn settings(text: &str) -> Settings {
