@@ -7,7 +7,7 @@
 //! Upstream: the OCI image layer specification.
 
 pub mod lower;
-pub mod members;
+pub(crate) mod members;
 
 use std::fs::File;
 use std::io;

@@ -21,8 +21,8 @@ const FLOORS: [(Floor, &str); 5] = [
     ),
     (
         Floor::Io,
-        "allocator no-criu io stream file-tree host store-disk pki etcd proxy registry backup-restic backup-format \
-         client transfer-io maintenance",
+        "allocator no-criu io stream file-tree host store-disk pki etcd proxy registry backup-restic client \
+         backup-format transfer-io maintenance",
     ),
     (Floor::Server, "serve"),
     (Floor::Commands, "demo cli stead"),

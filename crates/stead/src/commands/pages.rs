@@ -1,4 +1,4 @@
-//! `stead completion` and `stead man`, generated from the types in `flags.rs`.
+//! `stead completion` and `stead man`, generated from the types in `stead_cli`.
 
 use std::path::Path;
 
