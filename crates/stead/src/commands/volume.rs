@@ -115,7 +115,10 @@ fn move_claim(data_dir: &Path, namespace: &str, claim: &str, to: &str) -> Result
             client.get(&format!("{MOVES}/{name}"))?;
             let watch = match client.open(&format!("{MOVES}?watch=true&fieldSelector=metadata.name%3D{name}")) {
                 // The server may be busy or restarting.
-                Err(Error::Refused(_)) => continue,
+                Err(Error::Refused(status)) if status.code == 429 || status.code >= 500 => {
+                    std::thread::sleep(std::time::Duration::from_secs(1));
+                    continue;
+                }
                 opened => opened?,
             };
             for line in BufReader::new(watch).lines() {
