@@ -3,7 +3,7 @@
 //! Guarantees: nothing is written outside the directory, whatever paths and symlinks the stream contains, because the
 //! kernel resolves every parent directory with that directory as its root. Owners, modes including setuid, times,
 //! extended attributes and hard links are preserved. Whiteouts are converted to those of overlayfs. What depends on the
-//! lower layers is left to [`lower`](lower).
+//! lower layers is left to [`lower`].
 //! Upstream: the OCI image layer specification.
 
 pub mod lower;

@@ -83,7 +83,7 @@ fn add_container(samples: &mut Samples, host: &Host, uid: &str, of_pod: &Labels,
     }
     for (device, counts) in &counts.disks {
         for (name, count) in ["reads", "writes", "reads_bytes", "writes_bytes"].iter().zip(counts) {
-            samples.add(&format!("container_fs_{name}_total"), &labels(&[("device", &device)]).and(own), count);
+            samples.add(&format!("container_fs_{name}_total"), &labels(&[("device", device)]).and(own), count);
         }
     }
     Some(())
