@@ -81,7 +81,7 @@ mod tests {
         assert!(is_zstd(&bytes) && is_zstd(&zstd::encode_all(&b"x"[..], 1).unwrap()));
         assert!(read(&bytes).unwrap() == plain);
         assert!(read(&bytes[..bytes.len() - 1]).is_err(), "cut within a skippable frame");
-        assert!(read(&bytes[..90_000]).is_err(), "cut within a frame");
+        assert!(read(&bytes[..1000]).is_err(), "cut within a frame");
         assert!(read(&[&bytes[..], b"rubbish"].concat()).is_err());
     }
 
