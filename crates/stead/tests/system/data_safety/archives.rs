@@ -115,10 +115,16 @@ fn earlier_releases(cluster: &Cluster) {
 fn deletion(cluster: &Cluster) {
     cluster.sh("mkdir data/backup-nightly && stead down --keep-containers --data-dir data").ok();
     cluster.start("").ok();
+    // `set -m` gives the job control of an interactive shell.
+    let typed = "script -qec \"bash -c 'set -m; stead delete --data-dir data 2>&1 | cat'\" /dev/null";
+    cluster.feed(typed, "n\n").says("nothing was deleted");
     let on_terminal = |answer: &str| cluster.feed("script -qec 'stead delete --data-dir data' /dev/null", answer);
     let refused = on_terminal("n\n");
     let listed: Vec<&str> = refused.out.lines().filter(|line| line.starts_with("  ")).map(str::trim).collect();
     assert!(refused.code == 1 && listed.len() == 3 && listed[0].ends_with("backup-nightly"), "{refused}");
     assert!(listed.contains(&"the volume of claim old/data-db-0 (policy Delete)"), "{refused}");
     on_terminal("y\n").says("is forgotten");
+    cluster.start("--no-node").ok();
+    cluster.sh("mkdir data/own").ok();
+    cluster.feed(&typed.replace("set -m; ", ""), "n\n").says("is forgotten");
 }
