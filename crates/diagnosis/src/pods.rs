@@ -24,7 +24,7 @@ pub fn pod(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
     match cluster.snapshot.find(NODE, "", node) {
         None if status["startTime"].is_string() => advice!(
             "is on node {node}, which was deleted",
-            "its volumes are still on that machine; `stead join` there brings them back"
+            "if its volumes are still on that machine, `stead join` there brings them back"
         ),
         None => advice!("is bound to node {node}, which does not exist", "correct or remove nodeName"),
         Some(found) if condition(&found.value(), "Ready", "True").is_none() => {

@@ -260,8 +260,8 @@ pub fn leave_servers(data_dir: &Path) -> Result<bool> {
 fn refuse_unfinished_departure(data_dir: &Path) -> Result<()> {
     anyhow::ensure!(
         !data_dir.join(UNFINISHED_DEPARTURE).exists() || !data_dir.join("etcd").join(etcd_status::WAL).exists(),
-        "the server has begun to leave, but etcd may still count its vote, and the others may have no quorum without it. \
-         Nothing is deleted: run `stead up`, and then this command again"
+        "etcd may still count its vote, so nothing is deleted; repeat this command when this server is up and reaches \
+         the other servers"
     );
     Ok(())
 }
@@ -464,10 +464,15 @@ pub fn delete(data_dir: &Path, config: Option<&Path>) -> Result<()> {
         tell!("{} holds no cluster, so nothing is deleted", data_dir.display());
         return Ok(());
     }
-    let cannot_leave = "this server cannot leave; to delete it all the same, run `stead down` first";
+    let cannot_leave = |why: anyhow::Error| {
+        anyhow::anyhow!(
+            "this server cannot leave: {why:#}. If you run `stead down` first, it is deleted all the same, but the other \
+             servers may then take no writes until you run `stead recover` there"
+        )
+    };
     if !Client::new(data_dir).is_up() {
-        refuse_unfinished_departure(data_dir).context(cannot_leave)?;
-    } else if !leave_servers(data_dir).context(cannot_leave)? {
+        refuse_unfinished_departure(data_dir).map_err(cannot_leave)?;
+    } else if !leave_servers(data_dir).map_err(cannot_leave)? {
         let begun = Instant::now();
         end_server(data_dir, Containers::Stop { within: Some(DELETE_GRACE) })?;
         tell!("stead is down ({} ms)", begun.elapsed().as_millis());
