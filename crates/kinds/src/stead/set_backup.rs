@@ -25,6 +25,7 @@ pub struct SetBackup {
     pub status: BackupStatus,
 }
 
+/// The StatefulSet, where its data goes, and for a schedule its times and retention.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
