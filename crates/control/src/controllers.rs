@@ -13,7 +13,7 @@
 //!
 //! ```
 //! use stead_api::Key;
-//! use crate::names::{CONFIG_MAP, NAMESPACE};
+//! use stead_control::names::{CONFIG_MAP, NAMESPACE};
 //! use stead_control::{Controller, Note, Plan, Settles, View, Watch};
 //!
 //! const CONTROLLER: Controller = Controller {
@@ -43,7 +43,7 @@
 //!
 //! # #[cfg(feature = "fixture")] {
 //! let lines = "ns default label=clean:yes\n cm a label=scratch:yes\n cm b label=scratch:yes\n cm kept";
-//! let (world, key) = (crate::fixture::World::of(lines), Key::new(NAMESPACE, "", "default"));
+//! let (world, key) = (stead_control::fixture::World::of(lines), Key::new(NAMESPACE, "", "default"));
 //! assert_eq!((CONTROLLER.reconcile)(&world.view(), &key).actions.len(), 2);
 //! // In a short slice the second ConfigMap waits for the next plan.
 //! let plan = reconcile(&View { writes_max: 1, ..world.view() }, &key);

@@ -18,11 +18,11 @@
 //!
 //! impl Behavior for Widget {
 //!     fn default(new: &mut Value) {
-//!         crate::defaulting::set(new, "size", 1);
+//!         stead_kinds::defaulting::set(new, "size", 1);
 //!     }
 //!     fn validate(&self, _old: Option<&Self>, errors: &mut Errors) {
 //!         if self.size < 0 {
-//!             errors.invalid(&FieldPath::new("size"), self.size, crate::validation::NOT_NEGATIVE);
+//!             errors.invalid(&FieldPath::new("size"), self.size, stead_kinds::validation::NOT_NEGATIVE);
 //!         }
 //!     }
 //! }

@@ -1,4 +1,4 @@
-//! Connects the crate `volumes` to this process: its objects, its nodes and the other machines.
+//! Connects the crate `transfer-io` to this process: its objects, its nodes and the other machines.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Shutdown};

@@ -1,7 +1,7 @@
 //! The decisions of all jobs that copy the data of volumes: moves, group snapshots, backups, restores and checks.
 //!
-//! A [`Job`] is a state machine without I/O. Time, objects and answers go in, and calls come out. The crate `volumes`
-//! carries the calls out on real machines, and the simulator on a model of disks. Start with `moment.rs`.
+//! A [`Job`] is a state machine without I/O. Time, objects and answers go in, and calls come out. The crate
+//! `transfer-io` carries the calls out on real machines, and the simulator on a model of disks. Start with `moment.rs`.
 
 pub mod context;
 pub mod job;

@@ -1,4 +1,4 @@
-//! What jobs know of a repository: the way to it, its backups, and their retention. The crate `repository` does the
+//! What jobs know of a repository: the way to it, its backups, and their retention. The crate `backup-restic` does the
 //! I/O.
 
 pub mod access;
