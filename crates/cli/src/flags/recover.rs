@@ -16,6 +16,9 @@ pub struct Recover {
     /// Carry the plan out without asking
     #[arg(long, short)]
     pub yes: bool,
+    /// With --yes: agree only to the plan that was printed with this id, and stop at any other
+    #[arg(long, value_name = "ID", requires = "yes", conflicts_with = "dry_run")]
+    pub plan: Option<String>,
     /// Nodes that are gone for good, or `none` (default: all that do not answer)
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub lost: Vec<String>,

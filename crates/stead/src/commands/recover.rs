@@ -1,7 +1,8 @@
 //! `stead recover`: looks (`look.rs`), prints the plan (`show.rs`), asks, and takes the steps (`steps.rs`).
 //!
 //! Guarantees: each run plans from what is there, so one that was interrupted is run again. After a step that brings
-//! the objects back it looks again, and asks again unless the user has already agreed to all further steps.
+//! the objects back it looks again, and asks again unless the user has already agreed to all further steps. The
+//! command that it prints agrees only to the steps above it.
 
 pub mod catalog;
 mod look;
@@ -93,7 +94,11 @@ fn is_agreed(asked: &Recover, plan: &Plan) -> Result<bool> {
     if plan.steps.is_empty() {
         return Ok(false);
     }
-    Consent::of(asked.yes).ask("Take these steps?")
+    let is_other_plan = asked.plan.as_ref().is_some_and(|id| *id != show::id_of(plan));
+    if is_other_plan {
+        tell!("This is not the plan that --plan names.");
+    }
+    Consent::of(asked.yes && !is_other_plan).ask("Take these steps?")
 }
 
 fn end_without_steps(asked: &Recover, look: &Look, wishes: &Wishes, plan: &Plan) -> Result<()> {
@@ -101,7 +106,7 @@ fn end_without_steps(asked: &Recover, look: &Look, wishes: &Wishes, plan: &Plan)
         ensure!(plan.obstacles.is_empty() || asked.dry_run, "nothing was changed");
         return Ok(());
     }
-    tell!("\nTo take these steps, run:\n{}", show::command(asked, look, wishes));
+    tell!("\nTo take these steps, run:\n{}", show::command(asked, look, wishes, plan));
     ensure!(asked.dry_run, "these steps were not taken");
     Ok(())
 }

@@ -57,7 +57,14 @@ fn destroy(rack: &Rack, machines: &[&str]) {
 fn recover(cluster: &Cluster, machine: &str, flags: &str) -> String {
     let plan = cluster.sh(&format!("{PASSWORD}; on {machine} stead recover --dry-run {flags} --data-dir {machine}"));
     let plan = plan.says("loses:");
-    let done = cluster.sh(&format!("{PASSWORD}; on {machine} {}", plan.lines().last().unwrap())).ok();
+    let follow = |plan: &str| cluster.sh(&format!("{PASSWORD}; on {machine} {}", plan.lines().last().unwrap()));
+    let first = follow(&plan);
+    for step in first.out.lines().filter_map(|line| line.strip_prefix("done: ")) {
+        assert!(plan.contains(step), "{step:?} was not in the plan:\n{plan}");
+    }
+    // The volumes of a stopped server are known only after its start.
+    let done =
+        if first.err.contains("were not taken") { first.out.clone() + &follow(&first.out).ok() } else { first.ok() };
     println!("{done}");
     done
 }

@@ -9,6 +9,7 @@ use super::Look;
 use crate::tell;
 
 const CLAIMS_SHOWN_MAX: usize = 4;
+const ID_DIGITS: usize = 16;
 
 pub fn findings(Look { found, catalog }: &Look) {
     tell!("This machine {}.", found.here);
@@ -68,8 +69,15 @@ pub fn plan(plan: &Plan) {
     }
 }
 
+/// A digest of the steps and their losses, as they are shown.
+pub fn id_of(plan: &Plan) -> String {
+    let steps = Vec::from_iter(plan.steps.iter().map(|step| format!("{step}: {}", step.losses().join("; "))));
+    let digest = stead_file_tree::digest::sha256(steps.join("\n").as_bytes());
+    digest[digest.len() - ID_DIGITS..].to_owned()
+}
+
 /// It names the lost machines, so that it gives up no other one that is silent by then.
-pub fn command(asked: &Recover, look: &Look, wishes: &Wishes) -> String {
+pub fn command(asked: &Recover, look: &Look, wishes: &Wishes, plan: &Plan) -> String {
     let lost = look.found.machines.iter().filter(|machine| wishes.counts_as_lost(machine));
     let lost: Vec<&str> = lost.map(|machine| machine.name.as_str()).collect();
     let flags = [
@@ -80,6 +88,7 @@ pub fn command(asked: &Recover, look: &Look, wishes: &Wishes) -> String {
         ("cluster", asked.of_cluster.clone()),
         ("onto", asked.onto.clone()),
         ("snapshot", wishes.snapshot.as_ref().map(|saved| saved.place.clone())),
+        ("plan", Some(id_of(plan))),
     ];
     let mut command = "stead recover --yes".to_owned();
     for (name, value) in flags {
