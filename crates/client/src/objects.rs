@@ -28,7 +28,12 @@ impl Client<'_> {
 
     /// Returns whether the object was missing.
     pub fn create_object(self, kind: &str, object: &Value, manager: &str) -> anyhow::Result<bool> {
-        self.post_object(kind, object, &format!("fieldManager={manager}"))
+        Ok(self.post_object(kind, object, &format!("fieldManager={manager}"))?.is_some())
+    }
+
+    /// Creates an object with its status and generation. A server of an earlier release drops them.
+    pub fn restore_object(self, kind: &str, object: &Value, manager: &str) -> anyhow::Result<Option<Value>> {
+        self.post_object(kind, object, &format!("fieldManager={manager}&restored=true"))
     }
 
     /// Fails if the object would be refused.
@@ -63,9 +68,9 @@ impl Client<'_> {
         unless("NotFound", self.delete(&path_of(key, "v1"))).map(drop)
     }
 
-    fn post_object(self, kind: &str, object: &Value, query: &str) -> anyhow::Result<bool> {
+    fn post_object(self, kind: &str, object: &Value, query: &str) -> anyhow::Result<Option<Value>> {
         let path = collection(kind, version_of(object)?, object["metadata"]["namespace"].as_str().unwrap_or_default());
-        Ok(unless("AlreadyExists", self.create(&format!("{path}?{query}"), object))?.is_some())
+        Ok(unless("AlreadyExists", self.create(&format!("{path}?{query}"), object))?)
     }
 }
 

@@ -52,6 +52,7 @@ impl PendingWrite {
     ) -> Result<Written, WriteError> {
         self.check_namespace(ctx)?;
         self.keep_server_fields(ctx);
+        self.keep_restored_state(request)?;
         owners::keep_one_of_each(&mut self.new, "", admission_output);
         self.set_defaults(ctx.registry);
         if self.is_creation() && !self.is_applied {
@@ -173,6 +174,26 @@ impl PendingWrite {
         };
         let why = format!("unable to create new content in namespace {namespace} because it is being terminated");
         Err(self.forbidden(&why).with_causes(vec![cause]))
+    }
+
+    /// A restore creates an object with its status, so that no operator ever sees it without. The generation comes
+    /// along, because the status refers to it.
+    fn keep_restored_state(&mut self, request: &Request) -> Result<(), Status> {
+        if request.verb != stead_api::Verb::Create || !self.is_creation() || request.options.param("restored").is_none()
+        {
+            return Ok(());
+        }
+        if !request.user.is_in("system:masters") {
+            return Err(self.forbidden("only an administrator can create an object with its status"));
+        }
+        if let Some(status) = request.body.get("status") {
+            self.new["status"] = status.clone();
+        }
+        let generation = request.body["metadata"]["generation"].as_i64().unwrap_or(0);
+        if self.kind.has_generation && (1..i64::MAX / 2).contains(&generation) {
+            self.new["metadata"]["generation"] = json!(generation);
+        }
+        Ok(())
     }
 
     /// Sets the fields that only the server can set.
@@ -404,6 +425,16 @@ mod tests {
         request.options.with_status = true;
         server.perform(&request);
         server.get(&format!("/api/v1/persistentvolumes/{name}"))["status"]["phase"].take()
+    }
+
+    #[test]
+    fn a_restored_object_has_its_status_in_its_first_revision() {
+        let mut server = Server::new();
+        let budget = json!({"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "spec": {},
+            "metadata": {"name": "a", "generation": 7}, "status": {"observedGeneration": 7}});
+        let created = server.done("POST /apis/policy/v1/namespaces/default/poddisruptionbudgets?restored=true", budget);
+        assert_eq!(created["metadata"]["generation"], 7);
+        assert_eq!(created["status"]["observedGeneration"], 7);
     }
 
     #[test]

@@ -6,6 +6,7 @@
 pub mod accounts;
 mod claim_data;
 mod claims;
+mod creation;
 pub mod definitions;
 mod directories;
 pub(crate) mod extract;

@@ -29,6 +29,37 @@ fn parts_of_a_backup_come_back() {
     ]);
 }
 
+#[test]
+fn a_namespace_comes_back_as_its_operator_knew_it() {
+    let cluster = sets::cluster("restored-status", 1);
+    let schema = "subresources: {status: {}}, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}";
+    cluster.apply(&DEFINITIONS.replace("schema: {openAPIV3Schema: {type: object}}", schema));
+    let database = json!({"apiVersion": "example.test/v2", "kind": "Database", "metadata": {"name": "db"}});
+    cluster.kubectl("create namespace shop").ok();
+    cluster.eventually(&format!("echo '{database}' | kubectl create -n shop -f -"));
+    cluster.kubectl(r#"patch -n shop database db --type merge -p '{"spec": {"members": 2}}'"#).ok();
+    cluster
+        .kubectl(r#"patch -n shop database db --type merge --subresource status -p '{"status": {"primary": "db-1"}}'"#)
+        .ok();
+    cluster.kubectl("create -n shop service nodeport chosen --tcp 80 --node-port 30007").ok();
+    cluster.kubectl("create -n shop service nodeport drawn --tcp 80").ok();
+    let drawn = cluster.value("-n shop service drawn", "{.spec.ports[0].nodePort}");
+    cluster.stead("backup all.tar --volumes").ok();
+    cluster.kubectl("delete namespace shop").ok();
+    for port in ["30007", drawn.trim()] {
+        cluster.kubectl(&format!("create service nodeport at-{port} --tcp 80 --node-port {port}")).ok();
+    }
+    let said = refuses(&cluster, "restore all.tar -n shop", "services/chosen refused");
+    assert!(said.contains("services/drawn created with other node ports"), "{said}");
+    assert_eq!(cluster.value("-n shop database db", "{.status.primary} {.metadata.generation}"), "db-1 2");
+
+    cluster.kubectl("create role maker --verb create --resource databases").ok();
+    cluster.kubectl("create rolebinding maker --role maker --user tenant").ok();
+    let forge =
+        "kubectl --as tenant create --raw '/apis/example.test/v2/namespaces/default/databases?restored=true' -f -";
+    assert!(cluster.feed(forge, &database.to_string()).fails().contains("only an administrator"));
+}
+
 fn apply(cluster: &Cluster, version: &str, kind: &str, name: &str, spec: Value) {
     cluster.apply(&json!({"apiVersion": version, "kind": kind, "metadata": {"name": name}, "spec": spec}).to_string());
 }

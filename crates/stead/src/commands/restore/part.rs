@@ -16,13 +16,13 @@ use stead_client::Client;
 use stead_control::names::{CLAIM, CONFIG_MAP, EVENT, NAMESPACE, SECRET, SERVICE_ACCOUNT};
 use stead_json::{Value, json};
 
-use super::MANAGER;
 use super::claims::{self, Source};
+use super::creation::CREATED;
 use super::directories::Directories;
 use super::owners::Owners;
 use super::selection::{self, Objects, Selection, fresh, is_copy};
 use super::stored::Stored;
-use super::{accounts, definitions, renaming, snapshots};
+use super::{MANAGER, accounts, creation, definitions, renaming, snapshots};
 use crate::commands::backup::repository;
 use crate::commands::volume::copies;
 use crate::commands::volume::copies::Kind;
@@ -30,7 +30,6 @@ use crate::complain;
 
 /// Other objects refer to these, in this order.
 const FIRST: [&str; 3] = [SERVICE_ACCOUNT, SECRET, CONFIG_MAP];
-const CREATED: &str = "created";
 const EXISTS: &str = "exists and stays as it is";
 
 /// # Errors
@@ -257,8 +256,10 @@ impl<'a> Part<'a> {
             }
         } else if !is_copy(key.kind, object) {
             // A quota, or the node port that it has itself, would refuse an object that exists.
-            if self.client.object_like(key, object)?.is_none() && self.client.create_object(key.kind, &new, MANAGER)? {
-                return Ok([vec![CREATED], notes].concat().join(", "));
+            if self.client.object_like(key, object)?.is_none()
+                && let Some(outcome) = creation::create(self.client, backup, key, new)?
+            {
+                return Ok([vec![outcome], notes].concat().join(", "));
             }
             self.meet_existing(key, object)?
         } else if self.client.object(key)?.is_some() {

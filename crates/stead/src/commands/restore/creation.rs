@@ -1,0 +1,59 @@
+//! Creates a restored object that has no data of its own.
+
+use anyhow::Result;
+use stead_api::Key;
+use stead_backup_format::archive::Contents;
+use stead_client::Client;
+use stead_control::facts::list;
+use stead_control::names::{CUSTOM_RESOURCE, SERVICE};
+use stead_json::Value;
+use stead_kinds::defaulting::put;
+
+use super::MANAGER;
+use super::selection::is_built_in;
+
+pub const CREATED: &str = "created";
+
+/// Returns what to say of the object, or `None` if it exists.
+pub fn create(client: Client, backup: &Contents, key: &Key, mut new: Value) -> Result<Option<&'static str>> {
+    let old = &backup.objects[key];
+    let is_custom = !is_built_in(old) && backup.objects.contains_key(&Key::new(CUSTOM_RESOURCE, "", key.kind));
+    if is_custom && !old["status"].is_null() {
+        // A status may name things outside of the cluster, which the operator would delete with the copy.
+        if backup.renamed_from.is_some() {
+            return Ok(client.create_object(key.kind, &new, MANAGER)?.then_some("created without its status"));
+        }
+        return with_status(client, key, old, new);
+    }
+    match client.create_object(key.kind, &new, MANAGER) {
+        Err(why)
+            if key.kind == SERVICE
+                && why.to_string().contains("port is already allocated")
+                && !chose_node_port(old) =>
+        {
+            for port in new["spec"]["ports"].as_array_mut().into_iter().flatten() {
+                put(port, "nodePort", None);
+            }
+            Ok(client.create_object(SERVICE, &new, MANAGER)?.then_some("created with other node ports: one is taken"))
+        }
+        created => Ok(created?.then_some(CREATED)),
+    }
+}
+
+/// An operator may keep the identity of a cluster, or the name of its primary, only in the status.
+fn with_status(client: Client, key: &Key, old: &Value, mut new: Value) -> Result<Option<&'static str>> {
+    new["status"] = old["status"].clone();
+    put(&mut new["metadata"], "generation", old["metadata"].get("generation").cloned());
+    let Some(created) = client.restore_object(key.kind, &new, MANAGER)? else { return Ok(None) };
+    if created["status"].is_null() {
+        return Ok(Some("created without its status, which this server or its definition does not take"));
+    }
+    Ok(Some(CREATED))
+}
+
+/// No manager owns a port that the server has drawn.
+fn chose_node_port(service: &Value) -> bool {
+    list(&service["metadata"]["managedFields"])
+        .iter()
+        .any(|entry| entry["fieldsV1"].to_string().contains("\"f:nodePort\""))
+}
