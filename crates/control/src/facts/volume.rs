@@ -70,3 +70,12 @@ pub fn restored_from(claim: &Object) -> Option<Key> {
     };
     Some(Key::new(kind, &claim.key.namespace, &source.name))
 }
+
+/// The claim that this one names as its data source.
+pub fn cloned_from(claim: &Object) -> Option<Key> {
+    let typed = claim.view::<PersistentVolumeClaim>();
+    let source = typed.spec.as_ref()?.data_source_ref.as_ref()?;
+    let is_claim = source.kind == "PersistentVolumeClaim" && source.api_group.as_deref().unwrap_or_default().is_empty();
+    let is_near = source.namespace.as_deref().is_none_or(|namespace| *namespace == *claim.key.namespace);
+    (is_claim && is_near).then(|| Key::new(claim.key.kind, &claim.key.namespace, &source.name))
+}

@@ -52,6 +52,8 @@ pub enum Link {
     SelectedNode(String),
     /// Unbound claims that restore this snapshot or backup, and unfinished snapshots of this claim.
     Source(Key),
+    /// Unbound claims that clone this claim.
+    CloneOf(Key),
     /// Volumes of this CSI driver.
     Driver(String),
     /// Volumes with this CSI driver and handle.

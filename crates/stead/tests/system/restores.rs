@@ -60,6 +60,37 @@ fn a_namespace_comes_back_as_its_operator_knew_it() {
     assert!(cluster.feed(forge, &database.to_string()).fails().contains("only an administrator"));
 }
 
+#[test]
+fn a_deleted_claim_waits_for_its_clone() {
+    let cluster = sets::cluster("late-clone", 1);
+    let claim = |name: &str, source: Value| {
+        let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}, "dataSource": source});
+        apply(&cluster, "v1", "PersistentVolumeClaim", name, spec);
+    };
+    let run = |name: &str, script: &str| {
+        let container = json!({"name": "main", "image": "stead.local/demo:1", "command": ["sh", "-c", script],
+            "volumeMounts": [{"name": "data", "mountPath": "/data"}]});
+        let volume = json!({"name": "data", "persistentVolumeClaim": {"claimName": name}});
+        apply(
+            &cluster,
+            "v1",
+            "Pod",
+            name,
+            json!({"restartPolicy": "Never", "containers": [container], "volumes": [volume]}),
+        );
+        cluster.eventually(&format!("kubectl get pod {name} | grep Completed"));
+    };
+    claim("old", Value::Null);
+    run("old", "echo rows > /data/table");
+    for name in ["new", "unused"] {
+        claim(name, json!({"kind": "PersistentVolumeClaim", "name": "old"}));
+    }
+    cluster.kubectl("delete pod/old pvc/old --wait=false").ok();
+    cluster.event("it stays until its clone new is made");
+    run("new", "grep rows /data/table");
+    cluster.sh("kubectl get pvc old && kubectl delete pvc unused && kubectl wait pvc/old --for delete").ok();
+}
+
 fn apply(cluster: &Cluster, version: &str, kind: &str, name: &str, spec: Value) {
     cluster.apply(&json!({"apiVersion": version, "kind": kind, "metadata": {"name": name}, "spec": spec}).to_string());
 }

@@ -46,6 +46,7 @@ use stead_store::Event;
 use crate::facts::matching;
 use crate::facts::names::{CLAIM, NODE, POD, SNAPSHOT, STORAGE_CLASS, VOLUME, VOLUMES_DIRECTORY};
 use crate::facts::state::claim_names;
+use crate::facts::volume::cloned_from;
 use crate::index::links::Link;
 use crate::plan::group::Group;
 use crate::plan::{Controller, Plan, Settles, View, Watch, lookup};
@@ -71,6 +72,7 @@ pub const CONTROLLER: Controller = Controller {
 
 fn woken_by_claim(view: &View, event: &Event) -> Vec<Key> {
     let mut keys = vec![event.key().clone()];
+    keys.extend(cloned_from(&event.object));
     if let Some(volume) = crate::facts::volume::volume_name(&event.object) {
         keys.push(Key::new(VOLUME, "", &volume));
     } else if event.deleted {
@@ -83,7 +85,12 @@ fn woken_by_claim(view: &View, event: &Event) -> Vec<Key> {
 fn woken_by_volume(view: &View, event: &Event) -> Vec<Key> {
     let mut keys = vec![event.key().clone()];
     match crate::facts::volume::claim_of(&event.object) {
-        Some(claim) => keys.push(claim),
+        Some(claim) => {
+            if event.old.is_none() {
+                keys.extend(view.at(&claim).and_then(|clone| cloned_from(clone)));
+            }
+            keys.push(claim);
+        }
         None if event.deleted => {}
         None => {
             keys.extend(view.index.scheduling.storage.claims_naming(&event.key().name).cloned());

@@ -29,6 +29,7 @@ pub fn of_claim(claim: &Object) -> Vec<Link> {
     let mut links: Vec<Link> = classes.into_iter().flatten().map(Link::AttributesClass).collect();
     if !matching::is_bound(claim) {
         links.extend(crate::facts::volume::restored_from(claim).map(Link::Source));
+        links.extend(crate::facts::volume::cloned_from(claim).map(Link::CloneOf));
         links.extend(claim.meta.annotation(SELECTED_NODE).map(|node| Link::SelectedNode(node.to_owned())));
         links.extend(volume_name(claim).is_none().then(|| Link::Unbound(class_name(claim).unwrap_or_default())));
     }

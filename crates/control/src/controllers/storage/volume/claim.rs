@@ -16,6 +16,7 @@ use crate::facts::names::{CLAIM, DIRECTORY_PROVISIONER, STORAGE_CLASS, VOLUME};
 use crate::facts::state::SELECTED_NODE;
 use crate::facts::volume::{class_name, selected_node, volume_name};
 use crate::facts::{self, finalizers};
+use crate::index::links::Link;
 use crate::plan::lookup::{class_of, was_told};
 use crate::plan::{Note, Plan, View};
 
@@ -29,7 +30,14 @@ pub fn reconcile(view: &View, claim: &Arc<Object>) -> Plan {
     let mut plan = Plan::none();
     if claim.meta.is_deleting() {
         if finalizers::has(claim, PROTECTION) && !is_in_use(view, claim) {
-            plan.update(CLAIM, finalizers::without(claim, PROTECTION));
+            match waiting_clone(view, claim) {
+                Some(clone) => {
+                    let message =
+                        format!("it stays until its clone {} is made for a first pod, or is deleted", clone.key.name);
+                    tell_once(view, claim, Note::normal(&claim.key, "WaitForClone", message), &mut plan);
+                }
+                None => plan.update(CLAIM, finalizers::without(claim, PROTECTION)),
+            }
         }
         return plan;
     }
@@ -43,6 +51,20 @@ pub fn reconcile(view: &View, claim: &Arc<Object>) -> Plan {
         bind(view, claim, &mut plan)
     }
     plan
+}
+
+/// A clone that has no volume yet. From then on, that volume keeps the directory of the source. Other provisioners
+/// refuse a source that is being deleted, so waiting would not help their clones.
+fn waiting_clone<'a>(view: &View<'a>, claim: &Object) -> Option<&'a Arc<Object>> {
+    if !directory::is_directory(directory::volume_of(view, claim)?) {
+        return None;
+    }
+    let has_volume = |clone: &Object| {
+        let mut reserved = view.index.scheduling.storage.volumes_for(&clone.key).filter_map(|key| view.at(key));
+        reserved.any(|volume| matching::names_claim(volume, clone))
+    };
+    let link = Link::CloneOf(claim.key.clone());
+    view.linked(&link).find(|clone| !clone.meta.is_deleting() && !has_volume(clone))
 }
 
 /// Whether a pod uses a claim: it is scheduled and has not terminated (V-13).

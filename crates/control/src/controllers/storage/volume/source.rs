@@ -54,9 +54,6 @@ fn of_other_claim<'a>(view: &View<'a>, claim: &Object, name: &str, mode: Option<
     let other = view
         .get(CLAIM, &claim.key.namespace, name)
         .ok_or_else(|| format!("the data source, persistentvolumeclaim \"{name}\", does not exist"))?;
-    if other.meta.is_deleting() {
-        return Err(format!("the data source, persistentvolumeclaim \"{name}\", is being deleted"));
-    }
     let spec = crate::facts::volume::claim_spec(other);
     let volume = directory::volume_of(view, other)
         .ok_or_else(|| format!("the data source, persistentvolumeclaim \"{name}\", is not bound"))?;
