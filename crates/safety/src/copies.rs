@@ -13,6 +13,8 @@ use stead_kinds::stead::repository::BackupRepository;
 use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
 use stead_store::Snapshot;
 
+use crate::buckets::NearBuckets;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Place {
     /// Beside the volume, and deleted with its namespace.
@@ -27,6 +29,11 @@ pub enum Place {
 impl Place {
     pub fn of(repository: &BackupRepository) -> Place {
         if repository.spec.url.starts_with("s3:") { Place::Bucket } else { Place::Unknown }
+    }
+
+    /// A bucket that is reached through this cluster may be a tunnel, and may be on the volume's own disk.
+    fn behind(name: &str, repository: &BackupRepository, near: &NearBuckets) -> Place {
+        if near.contains(name) { Place::Unknown } else { Place::of(repository) }
     }
 }
 
@@ -53,7 +60,7 @@ pub struct Copies {
 }
 
 impl Copies {
-    pub fn in_namespace(objects: &Snapshot, namespace: &str) -> Copies {
+    pub fn in_namespace(objects: &Snapshot, namespace: &str, near: &NearBuckets) -> Copies {
         let mut all = Copies::default();
         let mut failed_drills = BTreeSet::new();
         for object in objects.list(SET_BACKUP, namespace) {
@@ -64,7 +71,7 @@ impl Copies {
         }
         for object in objects.list(SET_BACKUP, namespace).filter(|one| !one.meta.is_deleting()) {
             let Ok(backup) = SetBackup::of(object) else { continue };
-            let Some(mut copy) = of_set(objects, object, &backup) else { continue };
+            let Some(mut copy) = of_set(objects, object, &backup, near) else { continue };
             copy.doubt = failed_drills.contains(&*object.key.name).then_some(", whose drill has failed");
             for volume in backup.status.volumes {
                 let is_partial = backup.status.left_out.iter().any(|one| one.claim == volume.claim);
@@ -99,7 +106,7 @@ impl Copies {
             } else if let Some(time) = repository.status.last_successful_time {
                 all.of_cluster.push(DataCopy {
                     time,
-                    place: Place::of(&repository),
+                    place: Place::behind(&object.key.name, &repository, near),
                     name: CLUSTER_BACKUP.into(),
                     doubt: None,
                 });
@@ -130,14 +137,14 @@ impl Copies {
 const PARTIAL: &str = ", which has only a part of the claim";
 const CLUSTER_BACKUP: &str = "the cluster's backup";
 
-fn of_set(objects: &Snapshot, object: &Object, backup: &SetBackup) -> Option<DataCopy> {
+fn of_set(objects: &Snapshot, object: &Object, backup: &SetBackup, near: &NearBuckets) -> Option<DataCopy> {
     if backup.status.phase != Phase::Ready {
         return None;
     }
     let place = match &backup.spec.repository {
         Some(name) => {
             let repository = BackupRepository::of(objects.find(REPOSITORY, "", name)?).ok()?;
-            repository.status.open_error.is_none().then(|| Place::of(&repository))?
+            repository.status.open_error.is_none().then(|| Place::behind(name, &repository, near))?
         }
         None if backup.spec.is_retained() => Place::Disk,
         None => Place::Namespace,

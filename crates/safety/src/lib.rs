@@ -3,6 +3,7 @@
 //! Guarantees: a backup counts only if it is complete, can be restored now, and is younger than its claim. What the
 //! objects do not show, such as the disk behind a directory of backups, is [`Outcome::Depends`] and never a yes.
 
+mod buckets;
 mod copies;
 pub mod fill;
 pub mod protection;
@@ -14,7 +15,6 @@ mod verdicts;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-
 pub use steps::Step;
 pub use subjects::{assess, failed_single_drills};
 

@@ -10,20 +10,27 @@ use stead_kinds::stead::drill::DrillPhase;
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, SetBackup};
 use stead_store::Snapshot;
 
+use crate::buckets::NearBuckets;
 use crate::copies::Copies;
 use crate::fill::Fill;
 use crate::verdicts::Facts;
-use crate::{Claim, Hazard, Proof, Subject, steps};
+use crate::{Claim, Hazard, Proof, Subject, buckets, steps};
 
 /// The sets and the other claims of a namespace, or with "" of all.
 pub fn assess(objects: &Snapshot, namespace: &str, fill_of: &dyn Fn(&Object) -> Option<Fill>) -> Vec<Subject> {
     let mut namespaces: Vec<&str> = objects.list(CLAIM, namespace).map(|claim| &*claim.key.namespace).collect();
     namespaces.dedup();
-    namespaces.into_iter().flat_map(|namespace| of_namespace(objects, namespace, fill_of)).collect()
+    let near = buckets::near(objects);
+    namespaces.into_iter().flat_map(|namespace| of_namespace(objects, namespace, &near, fill_of)).collect()
 }
 
-fn of_namespace(objects: &Snapshot, namespace: &str, fill_of: &dyn Fn(&Object) -> Option<Fill>) -> Vec<Subject> {
-    let copies = Copies::in_namespace(objects, namespace);
+fn of_namespace(
+    objects: &Snapshot,
+    namespace: &str,
+    near: &NearBuckets,
+    fill_of: &dyn Fn(&Object) -> Option<Fill>,
+) -> Vec<Subject> {
+    let copies = Copies::in_namespace(objects, namespace, near);
     let owners = Owners::in_namespace(objects, namespace);
     let new = |kind: &str, name: &str| Subject {
         kind: kind.into(),

@@ -241,3 +241,28 @@ fn an_unreadable_backup_or_repository_promises_nothing() {
         assert_eq!(outcomes(world), unprotected);
     }
 }
+
+#[test]
+fn a_bucket_within_the_cluster_is_no_promise() {
+    let world = &mut world();
+    // The endpoint is http://localhost.
+    let settings = json!({"RESTIC_PASSWORD": "eA==", "AWS_ACCESS_KEY_ID": "eA==", "AWS_SECRET_ACCESS_KEY": "eA==",
+        "AWS_ENDPOINT_URL": "aHR0cDovL2xvY2FsaG9zdA=="});
+    change(world, "secrets", "key", json!({"data": settings}));
+    change(world, "services", "minio", json!({"spec": {"clusterIPs": ["10.96.0.7"]}}));
+    change(world, "nodes", "a", json!({"status": {"addresses": [{"type": "ExternalIP", "address": "192.0.2.1"}]}}));
+    back_up(world, "nightly", 100, Some("bucket"));
+    for (url, outcome) in [
+        ("s3:http://192.0.2.9:9000/backups", FromCopy),
+        ("s3:https://s3.svc.example/backups", FromCopy),
+        ("s3://backups", Depends),
+        ("s3:http://127.0.0.1:9000/backups", Depends),
+        ("s3:http://[::1]:9000/backups", Depends),
+        ("s3:http://192.0.2.1:9000/backups", Depends),
+        ("s3:http://10.96.0.7/backups", Depends),
+        ("s3:minio.default.svc.cluster.local/backups", Depends),
+    ] {
+        change(world, REPOSITORY, "bucket", json!({"spec": {"url": url}}));
+        assert_eq!(outcomes(world)[2..4], [outcome; 2], "{url}");
+    }
+}
