@@ -6,7 +6,7 @@
 
 mod config_file;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Error, Result, anyhow, bail};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -38,6 +38,7 @@ pub fn parse(args: &[String]) -> Result<Command> {
     if rest.is_empty() && (is_help || path.is_empty()) {
         return Ok(Command::Help(help::text(&path)));
     }
+    refuse_repeated_claims(&rest)?;
     let words = ["stead"].into_iter().chain(path.iter().copied()).chain(rest.iter().map(String::as_str));
     match Cli::try_parse_from(words) {
         Ok(Cli { version: true, .. }) => Ok(Command::Version),
@@ -49,6 +50,18 @@ pub fn parse(args: &[String]) -> Result<Command> {
         }
         Err(error) => Err(mistake(&error, &path)),
     }
+}
+
+/// The last one would count, and the other claims would stay at another time than it.
+fn refuse_repeated_claims(words: &[String]) -> Result<()> {
+    for flag in ["--claim", "--into-claim"] {
+        let own_words = words.iter().take_while(|word| *word != "--");
+        let names: BTreeSet<&str> = own_words.filter_map(|word| word.strip_prefix(flag)?.strip_prefix('=')).collect();
+        if names.len() > 1 {
+            bail!("{flag} takes one claim; run the command for each of {}", Vec::from_iter(names).join(", "));
+        }
+    }
+    Ok(())
 }
 
 /// The command line's words in the order that clap expects.

@@ -214,3 +214,10 @@ fn mistakes_are_one_line_that_names_the_word() {
         assert_eq!(parse(&words(args)).unwrap_err().to_string(), expected, "{args}");
     }
 }
+
+#[test]
+fn a_second_claim_does_not_drop_the_first() {
+    let refusal = parse(&words("restore all.tar -n shop --claim a --claim=b")).unwrap_err();
+    assert_eq!(refusal.to_string(), "--claim takes one claim; run the command for each of a, b");
+    good("run -- tool --claim=a --claim=b");
+}

@@ -46,7 +46,7 @@ pub struct Backup {
     /// Remove the backup with this id from the repository of --to
     #[arg(long, value_name = "ID", requires = "to", conflicts_with_all = ["list", "keep", "every"])]
     pub forget: Option<String>,
-    /// Write nothing: remove what has expired from the repository of --to, by the --keep flags or else by each
+    /// Remove what has expired from the repository of --to, by the --keep flags or else by each
     /// schedule's rules
     #[arg(long, requires = "to", conflicts_with_all = ["list", "forget", "every", "volumes", "verify"])]
     pub prune: bool,

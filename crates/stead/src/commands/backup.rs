@@ -25,6 +25,9 @@ use super::delegated;
 use crate::terminal::progress::during;
 use crate::{complain, tell};
 
+/// Flags that people type as verbs, where they are the name of an archive.
+const VERBS: [&str; 7] = ["list", "verify", "prune", "forget", "drill", "extract", "take-over"];
+
 /// # Errors
 /// When the cluster is down, a volume is missing, or the backup cannot be written.
 pub fn run(asked: &Backup) -> Result<()> {
@@ -72,7 +75,13 @@ pub fn run(asked: &Backup) -> Result<()> {
                 schedule::write_and_rotate(asked, directory)
             })
         }
-        (.., Some(file)) => write_archive(&asked.cluster.data_dir, asked.volumes, file).map(drop),
+        (.., Some(file)) => {
+            write_archive(&asked.cluster.data_dir, asked.volumes, file)?;
+            if let Some(verb) = VERBS.iter().find(|verb| file == Path::new(verb)) {
+                complain!("stead: the file {verb} has the cluster's keys; did you mean `stead backup --{verb}`?");
+            }
+            Ok(())
+        }
         _ => bail!("name a file, or a directory with --to"),
     }
 }
@@ -114,6 +123,9 @@ pub(crate) fn write_archive(data_dir: &Path, has_volumes: bool, file: &Path) -> 
     // Standard output may be the archive.
     complain!("{}", summary(file, &prepared));
     tell_gaps(&manifest, Duration::from_millis(prepared.paused_milliseconds));
+    if !has_volumes && client.get("/api/v1/persistentvolumes?limit=1").is_ok_and(|list| !list["items"][0].is_null()) {
+        complain!("stead: this backup has none of the data on the volumes; --volumes adds it");
+    }
     if has_volumes && client.status().is_ok_and(|status| !status.machines.is_empty()) {
         complain!(
             "stead: the volumes of other machines are not in this backup; one with --to s3://BUCKET has those of all"

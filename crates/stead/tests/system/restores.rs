@@ -199,6 +199,8 @@ fn copies(cluster: &Cluster) {
 }
 
 fn only_the_data(cluster: &Cluster) {
+    let said = cluster.stead("backup list").err;
+    assert!(said.contains("none of the data on the volumes") && said.contains("stead backup --list"), "{said}");
     refuses(cluster, "restore all.tar --claim data-db-0 --keep-volumes", "--namespace");
     refuses(cluster, "restore all.tar -n shop --claim data-db-0 --overwrite", "pod db-0 uses it");
     cluster.sh("kubectl scale sts db --replicas 0 && kubectl wait pod/db-0 --for delete").ok();
