@@ -4,7 +4,6 @@ use std::fs::File;
 use std::io::{IsTerminal, Write};
 
 use anyhow::Result;
-use rustix::fs::FileType;
 
 use crate::complain;
 
@@ -54,27 +53,34 @@ impl Consent {
 /// Tells a person's `stead delete 2>&1 | tee log` from the same line in a script. Only an interactive shell gives each
 /// command a process group of its own, and hands the terminal to that.
 fn is_typed_at_prompt() -> bool {
-    let Some(own) = JobControl::of("self") else { return false };
-    let Some(parent) = JobControl::of(&std::os::unix::process::parent_id().to_string()) else { return false };
-    let is_job = own.group == own.foreground_group && own.group != parent.group && own.session == parent.session;
-    // sudo makes such a group in scripts, too. Those send the output to a file or to /dev/null.
-    let is_piped =
-        rustix::fs::fstat(std::io::stderr()).is_ok_and(|file| FileType::from_raw_mode(file.st_mode).is_fifo());
-    is_job && (is_piped || std::env::var_os("SUDO_USER").is_none())
+    let Some(mut command) = Process::of(std::process::id().into()) else { return false };
+    while let Some(parent) = Process::of(command.parent) {
+        // sudo makes such a group in scripts, too, so it counts how sudo itself was started.
+        if !parent.is_sudo {
+            let is_job = command.group != parent.group && command.session == parent.session;
+            return is_job && command.group == command.foreground_group;
+        }
+        command = parent;
+    }
+    false
 }
 
-struct JobControl {
-    group: i32,
-    session: i32,
-    foreground_group: i32,
+struct Process {
+    is_sudo: bool,
+    parent: i64,
+    group: i64,
+    session: i64,
+    foreground_group: i64,
 }
 
-impl JobControl {
-    /// The fields 5, 6 and 8 of proc_pid_stat(5). The name before them may have spaces.
-    fn of(pid: &str) -> Option<JobControl> {
+impl Process {
+    /// The fields have the numbers of proc_pid_stat(5). The second is the name, which may have spaces.
+    fn of(pid: i64) -> Option<Process> {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        let field = |number: usize| stat.rsplit_once(") ")?.1.split(' ').nth(number - 3)?.parse().ok();
-        Some(JobControl { group: field(5)?, session: field(6)?, foreground_group: field(8)? })
+        let (start, rest) = stat.rsplit_once(") ")?;
+        let field = |number: usize| rest.split(' ').nth(number - 3)?.parse().ok();
+        let is_sudo = start.ends_with("(sudo");
+        Some(Process { is_sudo, parent: field(4)?, group: field(5)?, session: field(6)?, foreground_group: field(8)? })
     }
 }
 
