@@ -12,7 +12,6 @@ pub mod hashed;
 pub mod in_place;
 pub mod job;
 pub mod matching;
-pub mod names;
 pub mod namespace_content;
 pub mod ordinal;
 pub mod owner;
@@ -33,6 +32,7 @@ pub use crate::facts::state::{
     rejection,
 };
 pub use crate::facts::status::{last_time_in, list, set_condition, time, whole_seconds};
+pub use stead_kinds::names;
 
 pub fn is_controlled_by(object: &Object, uid: &str) -> bool {
     object.meta.controller().is_some_and(|owner| owner.uid == uid)

@@ -77,6 +77,7 @@ mod kind;
 pub mod lease;
 pub mod limitrange;
 pub mod machine;
+pub mod names;
 pub mod namespace;
 pub mod networkpolicy;
 pub mod node;

@@ -3,63 +3,15 @@
 
 pub mod access;
 pub mod identity;
-pub mod retention;
 
-use std::collections::BTreeMap;
-
-use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+pub use stead_planner::clusters::Identity;
+pub use stead_planner::listing::Backup;
+pub use stead_planner::retention::{self, Policy, Retention};
 
 pub use self::access::{Access, Mode};
-pub use self::identity::Identity;
-pub use self::retention::{Policy, Retention};
 
 const FINDINGS_SHOWN_MAX: usize = 3;
-
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Backup {
-    pub id: String,
-    pub name: String,
-    /// Both are empty for a whole cluster.
-    pub namespace: String,
-    pub set: String,
-    /// The uid of the schedule or the cluster whose retention applies. A new cluster must not age out the backups of a
-    /// lost one.
-    pub series: String,
-    pub time: Timestamp,
-    pub volumes: u64,
-    pub bytes: u64,
-    /// Whether a machine could not be reached.
-    pub is_incomplete: bool,
-    /// Whether it has files of a volume, for each volume that existed. Too long for a tag, so `restic copy` drops it.
-    pub has_files: BTreeMap<String, bool>,
-    #[serde(default)]
-    pub cluster: Identity,
-    /// The retention of its series when it was written.
-    #[serde(default)]
-    pub policy: Option<Policy>,
-    /// Why it cannot be restored. A listing sees only missing parts; a check sees all.
-    #[serde(default)]
-    pub damage: Option<String>,
-}
-
-impl Backup {
-    pub fn new(random: u64, name: &str, series: &str, time: Timestamp) -> Backup {
-        Backup { id: format!("{random:016x}"), name: name.into(), series: series.into(), time, ..Backup::default() }
-    }
-
-    /// Whether it has all that it was meant to have.
-    pub fn is_whole(&self) -> bool {
-        !self.is_incomplete && self.damage.is_none()
-    }
-
-    /// `restic forget` applies its rules to each host by itself, so no backup displaces that of another set or cluster.
-    pub fn restic_host(&self) -> String {
-        let state = if self.is_incomplete { "incomplete" } else { "" };
-        let words = [&self.cluster.label(), &self.namespace, &self.set, state];
-        words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<&str>>().join("/")
-    }
-}
 
 /// The result of a check that has run to its end.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -7,7 +7,6 @@ pub mod accounts;
 mod claim_data;
 mod claims;
 mod creation;
-pub mod definitions;
 mod directories;
 pub(crate) mod extract;
 pub(crate) mod objects;
@@ -15,7 +14,6 @@ mod owners;
 mod part;
 pub mod refill;
 mod renaming;
-pub mod selection;
 mod snapshots;
 pub(crate) mod stored;
 
@@ -43,6 +41,7 @@ use stead_io::files;
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory;
 use stead_kinds::persistentvolume::identity::Identity;
+pub use stead_planner::{definitions, selection};
 use stead_serve::recovery::timeline::NEXT_TIMELINE;
 use stead_store_disk::exported;
 

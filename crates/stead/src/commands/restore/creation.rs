@@ -1,6 +1,8 @@
 //! Creates a restored object that has no data of its own.
 
-use anyhow::Result;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
 use stead_api::Key;
 use stead_backup_format::archive::Contents;
 use stead_client::Client;
@@ -13,6 +15,7 @@ use super::MANAGER;
 use super::selection::is_built_in;
 
 pub const CREATED: &str = "created";
+const ESTABLISHED_WAIT: Duration = Duration::from_secs(30);
 
 /// Returns what to say of the object, or `None` if it exists.
 pub fn create(client: Client, backup: &Contents, key: &Key, mut new: Value) -> Result<Option<&'static str>> {
@@ -56,4 +59,20 @@ fn chose_node_port(service: &Value) -> bool {
     list(&service["metadata"]["managedFields"])
         .iter()
         .any(|entry| entry["fieldsV1"].to_string().contains("\"f:nodePort\""))
+}
+
+/// Returns whether it was missing. The kind of a definition is served afterwards.
+pub fn define(client: Client, key: &Key, object: &Value) -> Result<bool> {
+    let is_new = client.object_like(key, object)?.is_none() && client.create_object(key.kind, object, MANAGER)?;
+    let is_established = |definition: Value| {
+        list(&definition["status"]["conditions"])
+            .iter()
+            .any(|one| one["type"] == "Established" && one["status"] == "True")
+    };
+    let begin = Instant::now();
+    while key.kind == CUSTOM_RESOURCE && !client.object(key)?.is_some_and(is_established) {
+        ensure!(begin.elapsed() < ESTABLISHED_WAIT, "it is not established; its conditions say why");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    Ok(is_new)
 }

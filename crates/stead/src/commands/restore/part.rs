@@ -133,7 +133,7 @@ impl<'a> Part<'a> {
             self.client.create_object(NAMESPACE, &fresh(NAMESPACE, object), MANAGER)?;
         }
         let mut refused = report(&definitions::needed(&backup.objects, &self.objects), |key, object| {
-            Ok(definitions::create(self.client, key, object)?.then(|| CREATED.into()))
+            Ok(creation::define(self.client, key, object)?.then(|| CREATED.into()))
         });
         let owners = Owners::new(self.client, backup);
         let create = |key: &Key, object: &Value| self.create_one(backup, directories, &owners, key, object).map(Some);

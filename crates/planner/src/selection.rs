@@ -7,15 +7,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use stead_api::{Key, LabelSelector, TextMap};
-use stead_control::facts::list;
-use stead_control::names::{
+use stead_json::Value;
+use stead_kinds::defaulting::put;
+use stead_kinds::names::{
     CLAIM, CONFIG_MAP, ENDPOINT_SLICE, ENDPOINTS, GROUP_SNAPSHOT, JOB, POD, REPLICA_SET, SECRET, SERVICE, SET_BACKUP,
     SET_RESTORE, SNAPSHOT,
 };
-use stead_json::Value;
-use stead_kinds::defaulting::put;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupSpec, SetBackup};
+
+use crate::list;
 
 /// Controllers and clients write these again.
 const DERIVED: [&str; 4] = ["events", "events.events.k8s.io", "leases.coordination.k8s.io", "controllerrevisions.apps"];

@@ -4,22 +4,18 @@
 //! another, and what grants rights or receives requests for the whole cluster is only named.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
 use stead_api::{Key, KindName};
-use stead_client::Client;
-use stead_control::facts::list;
-use stead_control::names::{
+use stead_json::Value;
+use stead_kinds::defaulting::put;
+use stead_kinds::names::{
     ATTRIBUTES_CLASS, CLUSTER_ROLE, CUSTOM_RESOURCE, INGRESS_CLASS, REPOSITORY, SET_BACKUP, SNAPSHOT_CLASS,
     STORAGE_CLASS,
 };
-use stead_json::Value;
-use stead_kinds::defaulting::put;
 use stead_kinds::stead::set_backup::BackupSpec;
 
-use super::MANAGER;
-use super::selection::{Objects, fresh};
+use crate::list;
+use crate::selection::{Objects, fresh};
 
 /// The fields that name a class, at any depth, because custom resources embed the specs of pods and claims.
 const CLASSES: [(&str, KindName); 8] = [
@@ -39,7 +35,6 @@ const FOR_ALL: [KindName; 5] = [
     "apiservices.apiregistration.k8s.io",
     REPOSITORY,
 ];
-const ESTABLISHED_WAIT: Duration = Duration::from_secs(30);
 
 /// The definitions, classes and roles of the backup that the chosen objects name.
 pub fn needed(all: &Objects, chosen: &Objects) -> Objects {
@@ -93,20 +88,4 @@ fn for_one_namespace(key: &Key, old: &Value) -> Value {
         }
     }
     new
-}
-
-/// Returns whether it was missing. The kind of a definition is served afterwards.
-pub(super) fn create(client: Client, key: &Key, object: &Value) -> Result<bool> {
-    let is_new = client.object_like(key, object)?.is_none() && client.create_object(key.kind, object, MANAGER)?;
-    let is_established = |definition: Value| {
-        list(&definition["status"]["conditions"])
-            .iter()
-            .any(|one| one["type"] == "Established" && one["status"] == "True")
-    };
-    let begin = Instant::now();
-    while key.kind == CUSTOM_RESOURCE && !client.object(key)?.is_some_and(is_established) {
-        ensure!(begin.elapsed() < ESTABLISHED_WAIT, "it is not established; its conditions say why");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    Ok(is_new)
 }

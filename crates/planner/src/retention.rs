@@ -10,7 +10,7 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::Backup;
+use crate::listing::Backup;
 
 /// As with `restic forget`: the last ones, and the last one of so many days, weeks and months that have a backup, in
 /// UTC.
@@ -185,7 +185,7 @@ impl Policy {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::repository::Identity;
+    use crate::clusters::Identity;
 
     impl Retention {
         fn expired(self, backups: &[Backup], series: &str) -> Vec<String> {

@@ -1,0 +1,113 @@
+//! Whose a backup is, and whose backups a restore takes.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Result, bail};
+use serde::{Deserialize, Serialize};
+
+use crate::listing::Backup;
+
+/// A cluster, as its backups name it. Those of earlier releases have an empty one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    /// A restored cluster gets a new one.
+    pub id: String,
+    pub name: String,
+    /// The ids of the clusters that it was restored from, the nearest first.
+    pub ancestors: Vec<String>,
+    /// Whether its owner has declared that it replaces the first of these.
+    pub has_taken_over: bool,
+}
+
+impl Identity {
+    pub fn short_id(&self) -> String {
+        self.id.chars().take(8).collect()
+    }
+
+    /// Such as `shop/3f2a9c1b`.
+    pub fn label(&self) -> String {
+        match (self.id.as_str(), self.name.as_str()) {
+            ("", _) => "unknown".into(),
+            (_, "") => self.short_id(),
+            (_, name) => format!("{name}/{}", self.short_id()),
+        }
+    }
+
+    pub fn is_called(&self, word: &str) -> bool {
+        [&self.name, &self.id, &self.short_id(), &self.label()].iter().any(|own| *own == word)
+    }
+
+    /// Whether this cluster has written a backup of one of its series. A restored copy has the same series as its
+    /// original, so only the original may claim those that name no cluster.
+    pub fn owns(&self, backup: &Backup) -> bool {
+        backup.cluster.id == self.id || backup.cluster.id.is_empty() && self.ancestors.is_empty()
+    }
+}
+
+/// Keeps the backups of one cluster: the running one, else its nearest ancestor, else the only one that no other has
+/// replaced. The backups are in the order of their times.
+///
+/// # Errors
+/// If that leaves several clusters.
+pub fn keep_one_cluster(backups: &mut Vec<Backup>, running: Option<&Identity>) -> Result<()> {
+    let newest: BTreeMap<&String, &Backup> = backups.iter().map(|backup| (&backup.cluster.id, backup)).collect();
+    let mut lineage = running.into_iter().flat_map(|own| std::iter::once(&own.id).chain(&own.ancestors));
+    // A cluster that writes on after its successor has begun is not replaced.
+    let is_replaced = |last: &Backup| {
+        let succeeds =
+            |other: &&Backup| other.cluster.has_taken_over && other.cluster.ancestors.contains(&last.cluster.id);
+        backups.iter().find(succeeds).is_some_and(|first| first.time > last.time)
+    };
+    let living: Vec<&Backup> = newest.values().copied().filter(|last| !is_replaced(last)).collect();
+    let chosen = match (lineage.find(|id| newest.contains_key(id)), &living[..]) {
+        (Some(id), _) => id.clone(),
+        (None, []) => return Ok(()),
+        (None, [only]) => only.cluster.id.clone(),
+        (None, several) => {
+            let describe =
+                |last: &&Backup| format!("{} (newest: {} of {:.0})", last.cluster.label(), last.id, last.time);
+            bail!("it has backups of several clusters: {}", several.iter().map(describe).collect::<Vec<_>>().join(", "))
+        }
+    };
+    backups.retain(|backup| backup.cluster.id == chosen);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cluster(id: &str, ancestors: &[&str], has_taken_over: bool) -> Identity {
+        Identity {
+            id: id.into(),
+            name: "shop".into(),
+            ancestors: ancestors.iter().map(|id| id.to_string()).collect(),
+            has_taken_over,
+        }
+    }
+
+    fn chosen(writers: &[&Identity], running: Option<&Identity>) -> Option<String> {
+        let backup = |(second, writer): (i64, &&Identity)| Backup {
+            cluster: (*writer).clone(),
+            time: jiff::Timestamp::from_second(second).unwrap(),
+            ..Backup::default()
+        };
+        let mut backups = (0..).zip(writers).map(backup).collect();
+        keep_one_cluster(&mut backups, running).ok().map(|()| backups[0].cluster.id.clone())
+    }
+
+    #[test]
+    fn a_restore_never_chooses_between_living_clusters() {
+        let production = &cluster("production", &[], false);
+        let staging = &cluster("staging", &[], false);
+        let drill = &cluster("drill", &["production"], false);
+        let heir = &cluster("heir", &["production"], true);
+        assert_eq!(chosen(&[production, staging], None), None);
+        assert_eq!(chosen(&[production, staging], Some(production)).unwrap(), "production");
+        assert_eq!(chosen(&[production, staging], Some(drill)).unwrap(), "production");
+        assert_eq!(chosen(&[production], Some(staging)).unwrap(), "production");
+        assert_eq!(chosen(&[production, drill], None), None);
+        assert_eq!(chosen(&[production, heir], None).unwrap(), "heir");
+        assert_eq!(chosen(&[production, heir, production, heir], None), None);
+    }
+}

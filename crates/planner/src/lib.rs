@@ -1,0 +1,13 @@
+//! The rules that decide about data: what a backup holds, which one a restore takes, and which ones stay.
+
+pub mod clusters;
+pub mod definitions;
+pub mod listing;
+pub mod retention;
+pub mod selection;
+
+use stead_json::Value;
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}

@@ -1,0 +1,54 @@
+//! A backup as the listing of its repository shows it.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::clusters::Identity;
+use crate::retention::Policy;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Backup {
+    pub id: String,
+    pub name: String,
+    /// Both are empty for a whole cluster.
+    pub namespace: String,
+    pub set: String,
+    /// The uid of the schedule or the cluster whose retention applies. A new cluster must not age out the backups of a
+    /// lost one.
+    pub series: String,
+    pub time: Timestamp,
+    pub volumes: u64,
+    pub bytes: u64,
+    /// Whether a machine could not be reached.
+    pub is_incomplete: bool,
+    /// Whether it has files of a volume, for each volume that existed. Too long for a tag, so `restic copy` drops it.
+    pub has_files: BTreeMap<String, bool>,
+    #[serde(default)]
+    pub cluster: Identity,
+    /// The retention of its series when it was written.
+    #[serde(default)]
+    pub policy: Option<Policy>,
+    /// Why it cannot be restored. A listing sees only missing parts; a check sees all.
+    #[serde(default)]
+    pub damage: Option<String>,
+}
+
+impl Backup {
+    pub fn new(random: u64, name: &str, series: &str, time: Timestamp) -> Backup {
+        Backup { id: format!("{random:016x}"), name: name.into(), series: series.into(), time, ..Backup::default() }
+    }
+
+    /// Whether it has all that it was meant to have.
+    pub fn is_whole(&self) -> bool {
+        !self.is_incomplete && self.damage.is_none()
+    }
+
+    /// `restic forget` applies its rules to each host by itself, so no backup displaces that of another set or cluster.
+    pub fn restic_host(&self) -> String {
+        let state = if self.is_incomplete { "incomplete" } else { "" };
+        let words = [&self.cluster.label(), &self.namespace, &self.set, state];
+        words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<&str>>().join("/")
+    }
+}
