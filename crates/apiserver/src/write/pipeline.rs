@@ -55,7 +55,7 @@ impl PendingWrite {
         self.keep_restored_state(request)?;
         owners::keep_one_of_each(&mut self.new, "", admission_output);
         self.set_defaults(ctx.registry);
-        if self.is_creation() && !self.is_applied {
+        if self.is_creation() && !self.is_applied && !self.has_restored_managers(request) {
             managed_fields::track(ctx, request, &mut self);
         }
         self.admit(ctx, request)?;
@@ -174,6 +174,15 @@ impl PendingWrite {
         };
         let why = format!("unable to create new content in namespace {namespace} because it is being terminated");
         Err(self.forbidden(&why).with_causes(vec![cause]))
+    }
+
+    /// If the restore owned the fields, the next server-side apply of their real manager would meet conflicts.
+    fn has_restored_managers(&self, request: &Request) -> bool {
+        let meta = &self.new["metadata"];
+        let is_of_set_restore =
+            request.user.is_controller() && meta["annotations"]["stead.local/restored-by"].is_string();
+        let is_of_command = request.verb == stead_api::Verb::Create && request.options.param("restored").is_some();
+        meta["managedFields"].is_array() && (is_of_set_restore || is_of_command)
     }
 
     /// A restore creates an object with its status, so that no operator ever sees it without. The generation comes

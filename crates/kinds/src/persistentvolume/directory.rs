@@ -30,6 +30,20 @@ pub const COPY_FROM_REPOSITORY: &str = "stead.local/copy-from-repository";
 /// When the last backup of the cluster began that has this volume in a repository.
 pub const LAST_BACKUP: &str = "stead.local/last-backup";
 
+/// `stead restore` is replacing the files of this volume and others, so it gets no pod and is in no backup. The value
+/// is the name under which the old files are kept.
+pub const RESTORING: &str = "stead.local/restoring";
+pub const BEING_RESTORED: &str = "is being restored; if `stead restore` was interrupted, run it again";
+
+pub fn is_being_restored(volume: &Object) -> bool {
+    volume.meta.annotation(RESTORING).is_some()
+}
+
+/// Why no new pod may have the volume now.
+pub fn hindrance_to_pods(volume: &Object) -> Option<&'static str> {
+    hindrance(volume).or(is_being_restored(volume).then_some(BEING_RESTORED))
+}
+
 /// The volumes of the claims that a pod names, each with its claim.
 pub fn bound_to<'a>(
     pod: &Value,
@@ -45,7 +59,7 @@ pub fn bound_to<'a>(
     pod["spec"]["volumes"].as_array().into_iter().flatten().filter_map(bound).collect()
 }
 
-/// Why no new pod may have the volume now.
+/// Why the volume can be neither mounted nor copied now.
 pub fn hindrance(volume: &Object) -> Option<&'static str> {
     if volume.meta.annotation(super::moves::SEALED).is_some() {
         return Some("is moving to another node");

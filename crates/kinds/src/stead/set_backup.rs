@@ -8,7 +8,7 @@ use stead_api::Quantity;
 use stead_json::Value;
 
 use super::condition::Conditions;
-use super::drill::{DrillSpec, DrillStatus};
+use super::drill::{DrillPhase, DrillSpec, DrillStatus};
 use super::job::JobStatus;
 use super::reading::{decode, or_default};
 #[cfg(test)]
@@ -16,7 +16,7 @@ use super::schema::{immutable, rule};
 use super::writing::encode;
 use super::{KeepRules, Phase};
 
-/// Snapshots of all volumes of a StatefulSet at one moment, taken between its hooks.
+/// Snapshots of all volumes of an application at one moment, taken between its hooks.
 #[derive(Clone, Debug)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SetBackup {
@@ -45,11 +45,21 @@ pub struct SetBackup {
         "keepDaily, keepWeekly and keepMonthly need a schedule and a repository",
     ),
     transform = rule("has(self.ordinal) == has(oldSelf.ordinal)", "ordinal is immutable"),
+    transform = rule("has(self.statefulSet) != has(self.application)", "name either a statefulSet or an application"),
+    transform = rule("has(self.application) == has(oldSelf.application)", "application is immutable"),
+    transform = rule(
+        "!has(self.application) || has(self.repository) && !has(self.ordinal) && !has(self.drill)",
+        "an application needs a repository, and has neither an ordinal nor a drill",
+    ),
 ))]
 pub struct BackupSpec {
     /// The StatefulSet in the same namespace.
     #[cfg_attr(test, schemars(transform = immutable))]
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub stateful_set: String,
+    /// In its place another workload, such as deploy/wiki or an operator's cluster/db, or this namespace as ns/NAME.
+    #[cfg_attr(test, schemars(length(max = 320), transform = immutable))]
+    pub application: Option<String>,
     /// Backs up this replica only.
     #[cfg_attr(test, schemars(range(min = 0), transform = immutable))]
     pub ordinal: Option<i64>,
@@ -74,9 +84,14 @@ impl BackupSpec {
         BackupSpec { stateful_set: name.into(), ..BackupSpec::default() }
     }
 
+    /// The application, or the name of the StatefulSet.
+    pub fn subject(&self) -> &str {
+        self.application.as_ref().unwrap_or(&self.stateful_set)
+    }
+
     /// Whether both back up the same replicas to the same place.
     pub fn is_like(&self, other: &BackupSpec) -> bool {
-        self.stateful_set == other.stateful_set && self.repository == other.repository && self.ordinal == other.ordinal
+        self.subject() == other.subject() && self.repository == other.repository && self.ordinal == other.ordinal
     }
 
     pub fn is_retained(&self) -> bool {
@@ -107,6 +122,9 @@ pub struct BackupStatus {
     /// When it began.
     #[serde(deserialize_with = "or_default")]
     pub start_time: Option<Timestamp>,
+    /// The moment that its data shows, which is after the hook before-snapshot.
+    #[serde(deserialize_with = "or_default")]
+    pub data_time: Option<Timestamp>,
     /// The capacity of all volumes.
     pub size: Option<String>,
     /// Each claim with its VolumeSnapshot.
@@ -128,6 +146,10 @@ pub struct BackupStatus {
     /// The Secrets and ConfigMaps that the pods name, each with its copy or the reason why it has none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub configuration: Vec<ConfigurationEntry>,
+    /// Its ServiceAccount, and the labels, annotations and field managers of the other objects.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(test, schemars(with = "Vec<serde_json::Value>"))]
+    pub companions: Vec<Value>,
     /// The id of the backup in its repository.
     pub id: Option<String>,
     /// The cluster that has made the backup. Only the record in a SetRestore's status has this.
@@ -147,12 +169,39 @@ pub struct BackupStatus {
     pub drill: DrillStatus,
     /// Why the last drill that has ended has failed.
     pub drill_error: Option<String>,
+    /// Passed or Failed: what the last drill of this very backup has shown, whoever asked for it.
+    #[serde(deserialize_with = "or_default")]
+    pub drill_result: Option<DrillPhase>,
+    /// The result that the repository has, where it outlives the cluster.
+    #[serde(deserialize_with = "or_default")]
+    pub stored_drill_result: Option<DrillPhase>,
     /// When a drill has last passed.
     #[serde(deserialize_with = "or_default")]
     pub last_proven_restore_time: Option<Timestamp>,
 }
 
 impl BackupStatus {
+    /// The moment of its data. Earlier releases have recorded only the start.
+    pub fn time(&self) -> Option<Timestamp> {
+        self.data_time.or(self.start_time)
+    }
+
+    /// Gives a restored object what the tools that manage it know it by.
+    pub fn add_metadata(&self, object: &mut Value) {
+        let is_same =
+            |old: &&Value| old["kind"] == object["kind"] && old["metadata"]["name"] == object["metadata"]["name"];
+        let Some(old) = self.companions.iter().find(is_same) else { return };
+        let meta = &mut object["metadata"];
+        for field in ["labels", "annotations"] {
+            for (name, value) in old["metadata"][field].as_object().into_iter().flatten() {
+                if meta[field].get(name.as_str()).is_none() {
+                    meta[field][name.as_str()] = value.clone();
+                }
+            }
+        }
+        crate::defaulting::put(meta, "managedFields", old["metadata"].get("managedFields").cloned());
+    }
+
     /// The ordinals of the replicas. A backup of an earlier release names them only with their volumes.
     pub fn replicas(&self) -> BTreeSet<i64> {
         self.volumes.iter().filter_map(|volume| volume.ordinal).chain(self.ordinals.iter().copied()).collect()
@@ -179,6 +228,9 @@ pub struct CopiedClaim {
     pub ordinal: Option<i64>,
     /// The name of the claim.
     pub claim: String,
+    /// When the claim was created, which tells it from others of its name.
+    #[serde(deserialize_with = "or_default")]
+    pub created: Option<Timestamp>,
     /// The capacity of its volume.
     pub size: String,
     /// The name of its VolumeSnapshot, once that is ready.
@@ -245,6 +297,8 @@ impl RetainedRecord {
         let SetBackup { spec, status } = backup;
         let status = BackupStatus {
             start_time: status.start_time,
+            data_time: status.data_time,
+            companions: status.companions,
             size: status.size,
             volumes: status.volumes,
             ordinals: status.ordinals,
