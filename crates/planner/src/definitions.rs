@@ -38,6 +38,10 @@ const FOR_ALL: [KindName; 5] = [
 
 /// The definitions, classes and roles of the backup that the chosen objects name.
 pub fn needed(all: &Objects, chosen: &Objects) -> Objects {
+    named_by(chosen).iter().filter_map(|key| Some((key.clone(), for_one_namespace(key, all.get(key)?)))).collect()
+}
+
+pub(crate) fn named_by(chosen: &Objects) -> BTreeSet<Key> {
     let mut keys = BTreeSet::new();
     for (key, object) in chosen {
         keys.insert(Key::new(CUSTOM_RESOURCE, "", key.kind));
@@ -48,7 +52,7 @@ pub fn needed(all: &Objects, chosen: &Objects) -> Objects {
             keys.extend(object["roleRef"]["name"].as_str().map(|name| Key::new(CLUSTER_ROLE, "", name)));
         }
     }
-    keys.iter().filter_map(|key| Some((key.clone(), for_one_namespace(key, all.get(key)?)))).collect()
+    keys
 }
 
 /// The objects for the whole cluster that name the namespace, and the repositories of its backups.
@@ -68,7 +72,7 @@ pub fn related(all: &Objects, chosen: &Objects, namespace: &str) -> Objects {
 }
 
 /// The values of all fields with this name.
-fn texts<'a>(root: &'a Value, field: &str) -> Vec<&'a str> {
+pub(crate) fn texts<'a>(root: &'a Value, field: &str) -> Vec<&'a str> {
     let mut found = Vec::new();
     let mut left = vec![root];
     while let Some(value) = left.pop() {

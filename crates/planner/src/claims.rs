@@ -1,0 +1,217 @@
+//! Finds the application of each claim, and the claims that have to come from one moment.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use jiff::Timestamp;
+use stead_api::{Key, KindName};
+use stead_json::Value;
+use stead_kinds::names::{CLAIM, CRON_JOB, DAEMON_SET, DEPLOYMENT, POD, STATEFUL_SET};
+use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
+
+use crate::list;
+use crate::selection::{Objects, controller, is_built_in};
+use crate::target::Target;
+
+/// What [`claims_in`] has to see. Other objects only add the owners of owners.
+pub const KINDS: [KindName; 6] = [CLAIM, STATEFUL_SET, DEPLOYMENT, DAEMON_SET, CRON_JOB, POD];
+/// On a claim: its last [`Restored`].
+pub const RESTORED: &str = "stead.local/restored-data";
+/// References may form a circle.
+const OWNERS_MAX: usize = 8;
+
+/// By `NAMESPACE/NAME`.
+pub type Claims = BTreeMap<String, Claim>;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Claim {
+    /// The workload that mounts it, or else the claim itself.
+    pub application: Target,
+    /// The owners of that workload, the nearest first.
+    pub owners: Vec<Target>,
+    /// The same for all claims that one pod writes to.
+    pub group: String,
+    /// Whether the application is whole without it: a scale-down has left it, or it is read-only or excluded.
+    pub is_spare: bool,
+    pub created: Option<Timestamp>,
+    pub restored: Option<Restored>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Restored {
+    /// The time of the data that the claim has got.
+    pub to: Timestamp,
+    pub at: Timestamp,
+}
+
+impl Restored {
+    fn parse(text: &str) -> Option<Restored> {
+        let (to, at) = text.split_once(" at ")?;
+        Some(Restored { to: to.parse().ok()?, at: at.parse().ok()? })
+    }
+}
+
+impl fmt::Display for Restored {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at {}", self.to, self.at)
+    }
+}
+
+impl Claim {
+    /// Whether data of this time is its own, and not that of an earlier claim with its name.
+    pub fn existed_at(&self, time: Timestamp) -> bool {
+        self.created <= Some(time) || self.restored.is_some_and(|restored| restored.to.as_second() <= time.as_second())
+    }
+
+    pub fn is_part_of(&self, name: &str, target: &Target) -> bool {
+        target.contains(&self.application) || self.owners.contains(target) || *target == Target::claim(name)
+    }
+}
+
+pub fn name_of(key: &Key) -> String {
+    format!("{}/{}", key.namespace, key.name)
+}
+
+pub fn key_of(claim: &str) -> Key {
+    let (namespace, name) = claim.split_once('/').unwrap_or_default();
+    Key::new(CLAIM, namespace, name)
+}
+
+/// The spec of a pod, or that in the template of a workload.
+pub fn pod_spec(object: &Value) -> &Value {
+    let spec = &object["spec"];
+    let templates = [&spec["template"]["spec"], &spec["jobTemplate"]["spec"]["template"]["spec"]];
+    templates.into_iter().find(|template| template.is_object()).unwrap_or(spec)
+}
+
+/// The claims of a target, with the others of their pods.
+pub fn part_of(all: &Claims, target: &Target) -> Claims {
+    let mut groups = Vec::new();
+    for (name, claim) in all {
+        if claim.is_part_of(name, target) {
+            groups.push(&claim.group);
+        }
+    }
+    groups.sort();
+    let mut part = all.clone();
+    part.retain(|_, claim| groups.binary_search(&&claim.group).is_ok());
+    part
+}
+
+/// All claims that have a volume, except the ephemeral ones.
+pub fn claims_in(objects: &Objects) -> Claims {
+    let mut search = Search { objects, by_uid: BTreeMap::new(), found: Claims::new() };
+    let mut users = Vec::new();
+    for (key, object) in objects {
+        search.by_uid.extend(object["metadata"]["uid"].as_str().map(|uid| (uid, object)));
+        // A claim is its database's, also if a job or a pod for debugging mounts it too.
+        let rank = match key.kind {
+            STATEFUL_SET => 0,
+            POD if controller(object).is_some_and(|owner| !is_built_in(owner)) => 1,
+            DEPLOYMENT | DAEMON_SET => 2,
+            CRON_JOB => 3,
+            POD => 4,
+            CLAIM => 5,
+            _ => continue,
+        };
+        users.push((rank, key));
+    }
+    users.sort();
+    for (_, key) in users {
+        match key.kind {
+            STATEFUL_SET => search.add_set(key),
+            CLAIM => search.add(key, key, None, false),
+            _ => search.add_mounts(key, Some(format!("{} {}", key.kind, name_of(key)))),
+        }
+    }
+    search.found
+}
+
+struct Search<'a> {
+    objects: &'a Objects,
+    by_uid: BTreeMap<&'a str, &'a Value>,
+    found: Claims,
+}
+
+impl Search<'_> {
+    fn add_set(&mut self, set: &Key) {
+        let spec = &self.objects[set]["spec"];
+        let first = spec["ordinals"]["start"].as_u64().unwrap_or(0);
+        let replicas = spec["replicas"].as_u64().unwrap_or(1);
+        let group = |ordinal: u64| format!("{POD} {}-{ordinal}", name_of(set));
+        for template in list(&spec["volumeClaimTemplates"]) {
+            let prefix = format!("{}-{}-", template["metadata"]["name"].as_str().unwrap_or_default(), set.name);
+            for (claim, _) in self.objects.range(Key::new(CLAIM, &set.namespace, &prefix)..) {
+                if claim.kind != CLAIM || claim.namespace != set.namespace || !claim.name.starts_with(&prefix) {
+                    break;
+                }
+                let Ok(ordinal) = claim.name[prefix.len()..].parse::<u64>() else { continue };
+                // With reserved ordinals, the pods tell what the count does not.
+                let pod = Key::new(POD, &set.namespace, &format!("{}-{ordinal}", set.name));
+                let is_used = (first..first + replicas).contains(&ordinal) || self.objects.contains_key(&pod);
+                self.add(claim, set, Some(group(ordinal)), !is_used);
+            }
+        }
+        // A claim that several replicas share cannot go back in time with one of them.
+        self.add_mounts(set, (replicas <= 1).then(|| group(first)));
+    }
+
+    fn add_mounts(&mut self, user: &Key, group: Option<String>) {
+        for volume in list(&pod_spec(&self.objects[user])["volumes"]) {
+            let source = &volume["persistentVolumeClaim"];
+            let Some(name) = source["claimName"].as_str() else { continue };
+            let is_read_only = source["readOnly"] == true;
+            let group = if is_read_only { None } else { group.clone() };
+            self.add(&Key::new(CLAIM, &user.namespace, name), user, group, is_read_only);
+        }
+    }
+
+    fn add(&mut self, key: &Key, user: &Key, group: Option<String>, is_spare: bool) {
+        let name = name_of(key);
+        let Some(claim) = self.objects.get(key) else { return };
+        let is_ephemeral = controller(claim).is_some_and(|owner| owner["kind"] == "Pod");
+        if is_ephemeral || !claim["spec"]["volumeName"].is_string() {
+            return;
+        }
+        // One who writes to it takes it from one who only reads it.
+        let is_writer = group.is_some();
+        if self.found.get(&name).is_some_and(|known| !is_writer || !known.is_spare || known.group != name) {
+            return;
+        }
+        let meta = &claim["metadata"];
+        let is_excluded = meta["annotations"][EXCLUDE_FROM_BACKUP] == "true";
+        let mut owners = self.owners_of(user);
+        let application = if [POD, CLAIM].contains(&user.kind) && !owners.is_empty() {
+            owners.remove(0)
+        } else {
+            let plural = user.kind.split('.').next().unwrap_or_default();
+            Target::new(plural.trim_end_matches('s'), &user.namespace, &user.name)
+        };
+        if is_excluded && self.found.contains_key(&name) {
+            return;
+        }
+        let claim = Claim {
+            application,
+            owners,
+            group: if is_excluded { name.clone() } else { group.unwrap_or_else(|| name.clone()) },
+            is_spare: is_spare || is_excluded,
+            created: meta["creationTimestamp"].as_str().and_then(|text| text.parse().ok()),
+            restored: meta["annotations"][RESTORED].as_str().and_then(Restored::parse),
+        };
+        self.found.insert(name, claim);
+    }
+
+    fn owners_of(&self, key: &Key) -> Vec<Target> {
+        let mut owners = Vec::new();
+        let mut next = self.objects.get(key);
+        while let Some(object) = next
+            && let Some(owner) = controller(object).or(list(&object["metadata"]["ownerReferences"]).first())
+            && owners.len() < OWNERS_MAX
+        {
+            let [kind, name, uid] = ["kind", "name", "uid"].map(|field| owner[field].as_str().unwrap_or_default());
+            owners.push(Target::new(kind, &key.namespace, name));
+            next = self.by_uid.get(uid).copied();
+        }
+        owners
+    }
+}
