@@ -1,6 +1,6 @@
 //! Whose a backup is, and whose backups a restore takes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, bail};
 use serde::{Deserialize, Serialize};
@@ -35,6 +35,16 @@ impl Identity {
 
     pub fn is_called(&self, word: &str) -> bool {
         [&self.name, &self.id, &self.short_id(), &self.label()].iter().any(|own| *own == word)
+    }
+
+    /// The ids of its backups, and of those that each of its ancestors has written before its successor began.
+    pub fn lineage(&self, backups: &[&Backup]) -> BTreeSet<String> {
+        let mut kept: Vec<&Backup> = Vec::new();
+        for id in std::iter::once(&self.id).chain(&self.ancestors) {
+            let end = kept.iter().map(|backup| backup.time).min();
+            kept.extend(backups.iter().filter(|one| one.cluster.id == *id && end.is_none_or(|end| one.time < end)));
+        }
+        kept.into_iter().map(|backup| backup.id.clone()).collect()
     }
 
     /// Whether this cluster has written a backup of one of its series. A restored copy has the same series as its
@@ -94,6 +104,17 @@ mod tests {
         };
         let mut backups = (0..).zip(writers).map(backup).collect();
         keep_one_cluster(&mut backups, running).ok().map(|()| backups[0].cluster.id.clone())
+    }
+
+    #[test]
+    fn a_restored_cluster_also_has_the_earlier_backups_of_its_original() {
+        let backups = [("original", 1), ("stranger", 2), ("own", 3), ("original", 4)].map(|(id, second)| Backup {
+            id: second.to_string(),
+            cluster: cluster(id, &[], false),
+            time: jiff::Timestamp::from_second(second).unwrap(),
+            ..Backup::default()
+        });
+        assert!(cluster("own", &["original"], false).lineage(&backups.each_ref()).iter().eq(["1", "3"]));
     }
 
     #[test]

@@ -1,10 +1,15 @@
 //! The rules that decide about data: what a backup holds, which one a restore takes, and which ones stay.
 
+pub mod application;
+pub mod claims;
 pub mod clusters;
 pub mod definitions;
 pub mod listing;
+pub mod plan;
+pub mod point;
 pub mod retention;
 pub mod selection;
+pub mod target;
 
 use stead_json::Value;
 

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use stead_kinds::stead::drill::DrillPhase;
+use stead_kinds::stead::set_backup::BackupStatus;
 
 use crate::clusters::Identity;
 use crate::retention::Policy;
@@ -12,7 +14,7 @@ use crate::retention::Policy;
 pub struct Backup {
     pub id: String,
     pub name: String,
-    /// Both are empty for a whole cluster.
+    /// Both are empty for a whole cluster. An application that is no StatefulSet is named as `deploy/wiki`.
     pub namespace: String,
     pub set: String,
     /// The uid of the schedule or the cluster whose retention applies. A new cluster must not age out the backups of a
@@ -33,6 +35,12 @@ pub struct Backup {
     /// Why it cannot be restored. A listing sees only missing parts; a check sees all.
     #[serde(default)]
     pub damage: Option<String>,
+    /// When each of its claims was created, by `NAMESPACE/NAME`. Earlier releases and `restic copy` leave it empty.
+    #[serde(default)]
+    pub claims: BTreeMap<String, Timestamp>,
+    /// The result of its last drill.
+    #[serde(default)]
+    pub drill: Option<DrillPhase>,
 }
 
 impl Backup {
@@ -40,9 +48,16 @@ impl Backup {
         Backup { id: format!("{random:016x}"), name: name.into(), series: series.into(), time, ..Backup::default() }
     }
 
-    /// Whether it has all that it was meant to have.
+    /// Its time and its claims.
+    pub fn of_set(namespace: &str, status: &BackupStatus) -> Backup {
+        let claims = status.volumes.iter().filter_map(|one| Some((format!("{namespace}/{}", one.claim), one.created?)));
+        let time = status.time().unwrap_or_default();
+        Backup { namespace: namespace.into(), time, claims: claims.collect(), ..Backup::default() }
+    }
+
+    /// Whether it has all that it was meant to have, and no drill has shown otherwise.
     pub fn is_whole(&self) -> bool {
-        !self.is_incomplete && self.damage.is_none()
+        !self.is_incomplete && self.damage.is_none() && self.drill != Some(DrillPhase::Failed)
     }
 
     /// `restic forget` applies its rules to each host by itself, so no backup displaces that of another set or cluster.

@@ -2,13 +2,14 @@
 //!
 //! Guarantees: the newest whole backup always stays, and only a whole one displaces a whole one. Backups of another
 //! series or cluster get no verdict. The last backup with files of a volume stays while that volume is empty or left
-//! out, as it is if its disk is not mounted.
+//! out, as it is if its disk is not mounted. The last backup of a claim stays once another claim has taken its name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
+use stead_kinds::stead::drill::DrillPhase;
 
 use crate::listing::Backup;
 
@@ -51,6 +52,8 @@ pub struct Policy {
 pub enum Reason {
     Last,
     LastWhole,
+    LastProven,
+    LastOfReplaced { claim: String },
     Daily,
     Weekly,
     Monthly,
@@ -63,6 +66,8 @@ impl fmt::Display for Reason {
         match self {
             Reason::Last => f.write_str("last"),
             Reason::LastWhole => f.write_str("last complete"),
+            Reason::LastProven => f.write_str("last proven"),
+            Reason::LastOfReplaced { claim } => write!(f, "last of the earlier {claim}"),
             Reason::Daily => f.write_str("daily"),
             Reason::Weekly => f.write_str("weekly"),
             Reason::Monthly => f.write_str("monthly"),
@@ -100,6 +105,30 @@ pub fn judge_all(backups: &[Backup], instead: Option<Retention>) -> Verdicts {
 /// The newest comes first.
 fn series_of<'a>(backups: &'a [Backup], member: &Backup) -> Vec<&'a Backup> {
     backups.iter().rev().filter(|backup| backup.series == member.series && member.cluster.owns(backup)).collect()
+}
+
+/// After a reinstall, the backups of the new and empty claim must not push out those with the data.
+fn last_of_replaced_claims<'a>(series: &[&'a Backup]) -> Vec<(&'a Backup, &'a str)> {
+    let mut kept = Vec::new();
+    let mut successors: BTreeMap<&str, Timestamp> = BTreeMap::new();
+    for backup in series.iter().filter(|backup| backup.damage.is_none()) {
+        // The backups of earlier releases name no claims, but those of one set have much the same.
+        let is_unnamed = backup.claims.is_empty() && !backup.set.is_empty();
+        let is_replaced = |claim: &str, since: Timestamp| match backup.claims.get(claim) {
+            Some(created) => *created != since,
+            None => is_unnamed && backup.time < since,
+        };
+        if let Some((claim, _)) = successors.iter().find(|(claim, since)| is_replaced(claim, **since)) {
+            kept.push((*backup, *claim));
+        }
+        if backup.drill != Some(DrillPhase::Failed) {
+            successors.retain(|claim, since| !is_replaced(claim, *since));
+        }
+        for (claim, created) in &backup.claims {
+            successors.entry(claim).or_insert(*created);
+        }
+    }
+    kept
 }
 
 impl Policy {
@@ -156,6 +185,14 @@ impl Policy {
                 keep(backup, Reason::LastWithFiles { volume: volume.clone() });
             }
         }
+        // The newer ones may yet fail their drills.
+        if let Some(backup) = series.iter().find(|backup| backup.is_whole() && backup.drill == Some(DrillPhase::Passed))
+        {
+            keep(backup, Reason::LastProven);
+        }
+        for (backup, claim) in last_of_replaced_claims(&series) {
+            keep(backup, Reason::LastOfReplaced { claim: claim.into() });
+        }
         let hold = SignedDuration::from_hours(24 * i64::from(self.days_after_change));
         let until = self.since.checked_add(hold).unwrap_or(Timestamp::MAX);
         for backup in series.iter().filter(|backup| backup.time < self.since && new.time < until) {
@@ -203,6 +240,19 @@ mod tests {
             time,
             ..Backup::default()
         }
+    }
+
+    #[test]
+    fn the_last_backup_of_each_replaced_claim_and_the_last_proven_one_stay() {
+        let mut backups =
+            Vec::from_iter((1..=8).map(|day| Backup { set: "db".into(), ..on_day(day, &Identity::default()) }));
+        for index in 2..8 {
+            backups[index].claims = [("shop/data".into(), backups[if index < 4 { 2 } else { 4 }].time)].into();
+        }
+        assert_eq!(Retention::default().expired(&backups, "nightly"), ["07", "06", "05", "03", "01"]);
+        backups[4].drill = Some(DrillPhase::Passed);
+        backups[7].drill = Some(DrillPhase::Failed);
+        assert_eq!(Retention::default().expired(&backups, "nightly"), ["06", "03", "01"]);
     }
 
     #[test]

@@ -1,0 +1,224 @@
+//! Chooses the restore point of each claim. Restores, recoveries and `stead status` all ask [`plan`].
+//!
+//! Guarantees: the claims of a pod come from one point. Among the points that have most of them, the choice is, in this
+//! order: one whose drill has not failed; if the whole application is restored, one that lacks none of its replicas;
+//! the newest. Each newer point that is passed over is named.
+
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use crate::claims::{Claim, Claims, part_of};
+use crate::point::{Extent, Fate, Form, Loss, Point};
+use crate::target::Target;
+
+#[derive(Debug, Default)]
+pub struct Plan<'a> {
+    /// By claim. It also has the claims that are intact, but share a pod with one that is restored.
+    pub sources: BTreeMap<String, Source<'a>>,
+    /// The wanted claims that get no data.
+    pub lost: BTreeSet<String>,
+    pub passed_over: Vec<PassedOver<'a>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Source<'a> {
+    pub point: &'a Point,
+    pub doubt: Option<Doubt>,
+}
+
+#[derive(Debug)]
+pub struct PassedOver<'a> {
+    pub point: &'a Point,
+    pub application: Target,
+    pub why: Doubt,
+}
+
+/// What speaks against a point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Doubt {
+    Damaged,
+    LacksClaimOfPod,
+    FailedDrill,
+    LacksReplicas,
+    /// It has the writes that a restore has since taken back.
+    Undone,
+    Partial,
+    OfEarlierClaim,
+}
+
+impl fmt::Display for Doubt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Doubt::Damaged => "which cannot be read",
+            Doubt::LacksClaimOfPod => "which lacks another claim of the pod",
+            Doubt::FailedDrill => "whose drill has failed",
+            Doubt::LacksReplicas => "which lacks volumes",
+            Doubt::Undone => "which has data that a restore has since replaced",
+            Doubt::Partial => "which has only a part of the claim",
+            Doubt::OfEarlierClaim => "which has the data from before a claim was made anew",
+        })
+    }
+}
+
+impl fmt::Display for PassedOver<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let PassedOver { point, application, why } = self;
+        let age = if *why == Doubt::OfEarlierClaim { "older" } else { "newer" };
+        write!(f, "{} also has the {age} {point} of {:.0}, {why}", application.arguments(), point.time)?;
+        match &point.damage {
+            Some(damage) => write!(f, ": {damage}"),
+            None => write!(f, "; --backup {} chooses it", point.id),
+        }
+    }
+}
+
+/// The claims that a target has had, as the newest point of each of its applications shows them.
+pub fn claims_of(points: &[&Point], target: &Target) -> Claims {
+    let mut newest_first = points.to_vec();
+    newest_first.sort_by_key(|point| Reverse(point.time));
+    let mut claims = Claims::new();
+    let mut shown: BTreeSet<Target> = BTreeSet::new();
+    for point in newest_first {
+        let mut own = part_of(&point.claims, target);
+        own.retain(|_, claim| !shown.iter().any(|newer| newer.contains(&claim.application)));
+        if !point.is_fragment {
+            shown.extend(own.values().map(|claim| claim.application.clone()));
+        }
+        // An application that this backup does not show was deleted by then. But nobody wants an emptied namespace back.
+        if point.scope.is_wide() && (target.is_cluster() || !own.is_empty()) {
+            shown.insert(point.scope.clone());
+        }
+        for (name, claim) in own {
+            claims.entry(name).or_insert(claim);
+        }
+    }
+    claims
+}
+
+/// The points that are left after a loss, with at least this certainty.
+pub fn after(points: &[Point], loss: Loss, least: Fate) -> Vec<&Point> {
+    points.iter().filter(|point| point.form != Form::Undo && point.place.fate(loss) >= least).collect()
+}
+
+/// Plans the restore of those claims for which `is_wanted` holds.
+pub fn plan<'a>(points: &[&'a Point], claims: &Claims, is_wanted: &dyn Fn(&str) -> bool) -> Plan<'a> {
+    let mut holders: BTreeMap<&str, Vec<&Point>> = BTreeMap::new();
+    for point in points {
+        for claim in point.held.keys() {
+            holders.entry(claim).or_default().push(point);
+        }
+    }
+    let mut applications: BTreeMap<&Target, BTreeMap<&str, Vec<Member>>> = BTreeMap::new();
+    for (name, claim) in claims {
+        let holders = holders.remove(name.as_str()).unwrap_or_default();
+        let member = Member { name, claim, holders, is_wanted: is_wanted(name) };
+        applications.entry(&claim.application).or_default().entry(&claim.group).or_default().push(member);
+    }
+    let mut plan = Plan::default();
+    for groups in applications.values() {
+        // What no point has, such as a claim on NFS, speaks against none.
+        let mut together: Vec<&Member> = groups.values().flatten().collect();
+        together.retain(|member| !member.claim.is_spare && member.is_saved());
+        // Replicas that stay are newer than any point, so then each of the others takes its newest.
+        if together.iter().any(|member| !member.is_wanted) {
+            together.clear();
+        }
+        for group in groups.values().filter(|group| group.iter().any(|member| member.is_wanted)) {
+            plan.add_group(group, &together);
+        }
+    }
+    plan
+}
+
+struct Member<'a, 'c> {
+    name: &'c str,
+    claim: &'c Claim,
+    holders: Vec<&'a Point>,
+    is_wanted: bool,
+}
+
+impl Member<'_, '_> {
+    fn is_in(&self, point: &Point) -> bool {
+        point.held.contains_key(self.name) && self.claim.existed_at(point.time)
+    }
+
+    fn is_saved(&self) -> bool {
+        self.holders.iter().any(|point| point.damage.is_none() && self.is_in(point))
+    }
+}
+
+/// The lowest is the best.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Flaws {
+    is_damaged: bool,
+    lacking_of_pod: usize,
+    has_failed_drill: bool,
+    lacks_replicas: bool,
+}
+
+impl Flaws {
+    fn of(point: &Point, group: &[Member], together: &[&Member]) -> Flaws {
+        Flaws {
+            is_damaged: point.damage.is_some(),
+            lacking_of_pod: group.iter().filter(|member| !member.is_in(point)).count(),
+            has_failed_drill: point.has_failed_drill(),
+            lacks_replicas: together.iter().any(|member| point.lacks(member.name)),
+        }
+    }
+
+    fn worst(&self) -> Option<Doubt> {
+        if self.is_damaged {
+            Some(Doubt::Damaged)
+        } else if self.has_failed_drill {
+            Some(Doubt::FailedDrill)
+        } else {
+            (self.lacking_of_pod > 0).then_some(Doubt::LacksClaimOfPod)
+        }
+    }
+}
+
+impl<'a> Plan<'a> {
+    fn add_group(&mut self, group: &[Member<'a, '_>], together: &[&Member]) {
+        let flaws = |point: &Point| Flaws::of(point, group, together);
+        let wanted = || group.iter().filter(|member| member.is_wanted);
+        let mut points: Vec<&Point> = wanted().flat_map(|member| member.holders.iter().copied()).collect();
+        points.sort_by_key(|point| Reverse(point.time));
+        let is_own = |point: &Point| wanted().any(|member| member.is_in(point));
+        let usable = points.iter().copied().filter(|point| point.damage.is_none() && is_own(point));
+        let chosen = usable.min_by_key(|point| flaws(point));
+        for member in group {
+            if let Some(point) = chosen.filter(|point| member.is_in(point)) {
+                let doubt = flaws(point).worst().or(own_doubt(member, point));
+                self.sources.insert(member.name.into(), Source { point, doubt });
+            } else if member.is_wanted {
+                self.lost.insert(member.name.into());
+            }
+        }
+        let application = &group[0].claim.application;
+        let is_newer = |point: &Point| chosen.is_none_or(|chosen| point.time > chosen.time);
+        for point in points.iter().filter(|point| is_own(point) && is_newer(point)) {
+            self.pass_over(point, application, flaws(point).worst().unwrap_or(Doubt::LacksReplicas));
+        }
+        if let Some(point) = points.iter().find(|point| !is_own(point)) {
+            self.pass_over(point, application, Doubt::OfEarlierClaim);
+        }
+    }
+
+    fn pass_over(&mut self, point: &'a Point, application: &Target, why: Doubt) {
+        let mut own = self.passed_over.iter().rev().take_while(|known| known.application == *application);
+        if !own.any(|known| std::ptr::eq(known.point, point)) {
+            self.passed_over.push(PassedOver { point, application: application.clone(), why });
+        }
+    }
+}
+
+fn own_doubt(member: &Member, point: &Point) -> Option<Doubt> {
+    if member.claim.restored.is_some_and(|restored| restored.to < point.time && point.time < restored.at) {
+        return Some(Doubt::Undone);
+    }
+    (point.held[member.name] == Extent::Partial).then_some(Doubt::Partial)
+}

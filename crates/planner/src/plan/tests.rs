@@ -1,0 +1,97 @@
+//! Plans for a set of two replicas with two claims each.
+
+use jiff::Timestamp;
+use stead_kinds::stead::drill::DrillPhase;
+
+use super::*;
+use crate::claims::Restored;
+
+const ALL: &str = "data-0 wal-0 data-1 wal-1";
+
+fn at(second: i64) -> Timestamp {
+    Timestamp::from_second(second).unwrap()
+}
+
+fn claims(set: &str, names: &str) -> Claims {
+    let application = Target::new("sts", "shop", set);
+    let claim = |name: &str| Claim {
+        application: application.clone(),
+        group: format!("{set}{}", &name[name.len() - 1..]),
+        ..Claim::default()
+    };
+    names.split_whitespace().map(|name| (name.to_owned(), claim(name))).collect()
+}
+
+fn point(second: i64, held: &str) -> Point {
+    Point {
+        time: at(second),
+        held: held.split(' ').map(|name| (name.to_owned(), Extent::Whole)).collect(),
+        lacking: ALL.split(' ').filter(|name| !held.contains(name)).map(str::to_owned).collect(),
+        ..Point::default()
+    }
+}
+
+fn outline(points: &[Point], claims: &Claims, wanted: &str) -> String {
+    let plan = plan(&Vec::from_iter(points), claims, &|name| wanted.contains(name));
+    let mut words = Vec::new();
+    for (name, Source { point, doubt }) in &plan.sources {
+        let doubt = doubt.map(|doubt| format!("({doubt:?})")).unwrap_or_default();
+        words.push(format!("{name}@{}{doubt}", point.time.as_second()));
+    }
+    words.extend(plan.lost.iter().map(|name| format!("{name}:lost")));
+    words.extend(plan.passed_over.iter().map(|one| format!("{}:{:?}", one.point.time.as_second(), one.why)));
+    words.join(" ")
+}
+
+#[test]
+fn a_lost_claim_takes_the_others_of_its_pod_along() {
+    let points = [point(1, ALL), point(2, ALL), point(3, "wal-0")];
+    assert_eq!(outline(&points, &claims("db", ALL), "wal-0"), "data-0@2 wal-0@2 3:LacksClaimOfPod");
+}
+
+#[test]
+fn a_whole_application_comes_from_one_point_and_a_replica_from_its_newest() {
+    let points = [point(1, ALL), point(2, "data-0 wal-0")];
+    assert_eq!(outline(&points, &claims("db", ALL), ALL), "data-0@1 data-1@1 wal-0@1 wal-1@1 2:LacksReplicas");
+    assert_eq!(outline(&points, &claims("db", ALL), "data-0 wal-0"), "data-0@2 wal-0@2");
+    assert_eq!(outline(&points[1..], &claims("db", ALL), ALL), "data-0@2 wal-0@2 data-1:lost wal-1:lost");
+}
+
+#[test]
+fn a_failed_drill_is_the_last_resort_and_damage_is_none() {
+    let failed = Point { drill: Some(DrillPhase::Failed), ..point(2, ALL) };
+    let points = [point(1, ALL), failed, Point { damage: Some("gone".into()), ..point(3, ALL) }];
+    let one = &claims("db", "data-0");
+    assert_eq!(outline(&points, one, ALL), "data-0@1 3:Damaged 2:FailedDrill");
+    assert_eq!(outline(&points[1..], one, ALL), "data-0@2(FailedDrill) 3:Damaged");
+    assert_eq!(outline(&points[2..], one, ALL), "data-0:lost 3:Damaged");
+}
+
+#[test]
+fn an_earlier_claim_of_the_name_counts_only_if_it_was_restored() {
+    let points = [point(1, ALL), point(2, ALL)];
+    let mut one = claims("db", "data-0");
+    one.get_mut("data-0").unwrap().created = Some(at(5));
+    assert_eq!(outline(&points, &one, ALL), "data-0:lost 2:OfEarlierClaim");
+    one.get_mut("data-0").unwrap().restored = Some(Restored { to: at(1), at: at(5) });
+    assert_eq!(outline(&points[..1], &one, ALL), "data-0@1");
+    assert_eq!(outline(&points, &one, ALL), "data-0@2(Undone)");
+}
+
+#[test]
+fn a_site_gets_younger_applications_back_but_not_deleted_ones() {
+    let of_set = |second, set, names| Point {
+        scope: Target::new("sts", "shop", set),
+        claims: claims(set, names),
+        ..point(second, names)
+    };
+    let of_cluster = |second, names| Point { claims: claims("db", names), ..point(second, names) };
+    let mut points =
+        vec![of_set(1, "old", "old-0"), of_cluster(2, ALL), of_set(3, "db", "data-0"), of_set(4, "young", "young-0")];
+    let names = |points: &[Point], target| Vec::from_iter(claims_of(&Vec::from_iter(points), &target).into_keys());
+    assert_eq!(names(&points, Target::default()), ["data-0", "young-0"]);
+    assert_eq!(names(&points, Target::new("sts", "shop", "old")), ["old-0"]);
+    points.push(of_cluster(5, ""));
+    assert_eq!(names(&points, Target::namespace("shop")), ["data-0", "young-0"]);
+    assert!(names(&points, Target::default()).is_empty());
+}

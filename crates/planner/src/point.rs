@@ -1,0 +1,188 @@
+//! A restore point: data of some claims at one moment, whatever has written it and wherever it is.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use jiff::Timestamp;
+use stead_json::Value;
+use stead_kinds::stead::Phase;
+use stead_kinds::stead::drill::DrillPhase;
+use stead_kinds::stead::set_backup::SetBackup;
+
+use crate::application;
+use crate::claims::Claims;
+use crate::listing::Backup;
+use crate::selection::controller;
+use crate::target::Target;
+
+/// A label of VolumeSnapshots: the name under which a restore has kept the data that it replaced.
+pub const UNDO: &str = "stead.local/undo";
+
+#[derive(Clone, Debug, Default)]
+pub struct Point {
+    pub name: String,
+    /// Its id in its repository, or else its name.
+    pub id: String,
+    pub form: Form,
+    /// The moment of its data.
+    pub time: Timestamp,
+    pub place: Place,
+    /// What it is a backup of.
+    pub scope: Target,
+    /// The claims whose data it has, by `NAMESPACE/NAME`.
+    pub held: BTreeMap<String, Extent>,
+    /// The claims of its scope that were in use, and whose data it does not have.
+    pub lacking: BTreeSet<String>,
+    /// Whether it was meant to have only one replica or one claim.
+    pub is_fragment: bool,
+    /// All claims that its objects show. Empty until those are read.
+    pub claims: Claims,
+    pub drill: Option<DrillPhase>,
+    /// Why it cannot be restored.
+    pub damage: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Form {
+    #[default]
+    Backup,
+    Snapshot,
+    /// What a restore has replaced. It is restored only by its name.
+    Undo,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Extent {
+    Whole,
+    /// Without the paths that the claim excludes.
+    Partial,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Place {
+    /// Beside the volume, and deleted with its namespace.
+    Namespace,
+    /// Beside the volume, and retained.
+    Disk,
+    /// An archive or a repository that may be on the volume's own disk.
+    #[default]
+    Unknown,
+    /// A repository that only a command has named. Nobody looks whether it still has the backup.
+    Unwatched,
+    Bucket,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    Machine,
+    Site,
+    Namespace,
+}
+
+/// From the worst to the best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fate {
+    Lost,
+    MaySurvive,
+    Survives,
+}
+
+impl Place {
+    pub fn fate(self, loss: Loss) -> Fate {
+        match (self, loss) {
+            (Place::Bucket, _) | (Place::Disk | Place::Unknown, Loss::Namespace) => Fate::Survives,
+            (Place::Unknown | Place::Unwatched, _) | (Place::Namespace, Loss::Namespace) => Fate::MaySurvive,
+            (Place::Namespace | Place::Disk, _) => Fate::Lost,
+        }
+    }
+}
+
+impl Point {
+    /// What the listing of a repository tells. The claims follow from the backup's record.
+    pub fn of_listing(backup: &Backup) -> Point {
+        Point {
+            name: backup.name.clone(),
+            id: backup.id.clone(),
+            time: backup.time,
+            scope: Target::parse(&backup.set, &backup.namespace).unwrap_or_default(),
+            drill: backup.drill,
+            damage: backup.damage.clone(),
+            ..Point::default()
+        }
+    }
+
+    /// `None` unless its data is copied.
+    pub fn of_set_backup(namespace: &str, name: &str, SetBackup { spec, status }: &SetBackup) -> Option<Point> {
+        if !matches!(status.phase, Phase::Ready | Phase::Unavailable) {
+            return None;
+        }
+        let place = match spec.repository {
+            Some(_) => Place::Unknown,
+            None if spec.is_retained() => Place::Disk,
+            None => Place::Namespace,
+        };
+        let mut point = Point {
+            name: name.into(),
+            id: status.id.clone().unwrap_or_else(|| name.into()),
+            time: status.time()?,
+            place,
+            scope: application::of_backup(spec, namespace)?,
+            is_fragment: spec.ordinal.is_some(),
+            drill: status.drill_result,
+            damage: (status.phase == Phase::Unavailable).then(|| status.message.clone().unwrap_or_default()),
+            ..Point::default()
+        };
+        point.lacking.extend(status.left_out.iter().map(|gap| format!("{namespace}/{}", gap.claim)));
+        for volume in &status.volumes {
+            let claim = format!("{namespace}/{}", volume.claim);
+            let extent = if point.lacking.remove(&claim) { Extent::Partial } else { Extent::Whole };
+            point.held.insert(claim, extent);
+        }
+        Some(point)
+    }
+
+    /// `None` unless the VolumeSnapshot is ready. Those of a SetBackup count through it, and those of one group or of
+    /// one undo have the same name.
+    pub fn of_snapshot(snapshot: &Value) -> Option<Point> {
+        let meta = &snapshot["metadata"];
+        let owner = controller(snapshot).cloned().unwrap_or_default();
+        let group = if owner["kind"] == "VolumeGroupSnapshot" { owner["name"].as_str() } else { None };
+        let is_of_backup = owner["kind"] == "SetBackup" || group.is_some_and(|name| name.starts_with("backup-"));
+        if is_of_backup || snapshot["status"]["readyToUse"] != true || meta["deletionTimestamp"].is_string() {
+            return None;
+        }
+        let claim = snapshot["spec"]["source"]["persistentVolumeClaimName"].as_str()?;
+        let claim = format!("{}/{claim}", meta["namespace"].as_str()?);
+        let undo = meta["labels"][UNDO].as_str();
+        let name = undo.or(group).or(meta["name"].as_str())?;
+        Some(Point {
+            name: name.into(),
+            id: name.into(),
+            form: if undo.is_some() { Form::Undo } else { Form::Snapshot },
+            time: snapshot["status"]["creationTime"].as_str()?.parse().ok()?,
+            place: Place::Namespace,
+            scope: Target::claim(&claim),
+            held: [(claim, Extent::Whole)].into(),
+            is_fragment: true,
+            ..Point::default()
+        })
+    }
+
+    pub fn has_failed_drill(&self) -> bool {
+        self.drill == Some(DrillPhase::Failed)
+    }
+
+    pub fn lacks(&self, claim: &str) -> bool {
+        self.lacking.contains(claim) || self.is_fragment && !self.held.contains_key(claim)
+    }
+}
+
+impl fmt::Display for Point {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.form {
+            Form::Backup if self.name.is_empty() => f.write_str("the cluster's backup"),
+            Form::Backup => write!(f, "backup {}", self.name),
+            Form::Snapshot | Form::Undo => write!(f, "snapshot {}", self.name),
+        }
+    }
+}
