@@ -28,7 +28,7 @@ use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::api::core::v1::{
     ConfigMap, KeyToPath, PersistentVolume, PersistentVolumeClaim, Pod, Secret, VolumeProjection,
 };
-use stead_kinds::persistentvolume::directory::{hindrance, is_name};
+use stead_kinds::persistentvolume::directory::{hindrance_to_pods, is_being_restored, is_name};
 use stead_kinds::persistentvolume::disks::path_of;
 use stead_kinds::persistentvolume::replicas::is_replicated;
 use stead_kinds::persistentvolume::{ENFORCE_SIZE, SHARED_FROM};
@@ -450,7 +450,7 @@ impl Resolving<'_> {
         if affinity.zip(node).is_some_and(|(affinity, node)| !node_selector_matches(affinity, node)) {
             return Err(VolumeError::NodeAffinity(object.key.name.to_string()));
         }
-        if let Some(why) = hindrance(object).filter(|_| is_replicated(object)) {
+        if let Some(why) = hindrance_to_pods(object).filter(|_| is_replicated(object) || is_being_restored(object)) {
             return problem(format!("persistentvolumeclaim \"{name}\" {why}"));
         }
         identities::require_usable(object, &self.context.config.name)?;

@@ -32,9 +32,9 @@ pub fn made_for(backup: &Object) -> Option<(OwnerId, i64)> {
     Some((OwnerId::controlling(backup)?, ordinal_in(&set.name, backup.key.name.strip_suffix(SEED_SUFFIX)?)?))
 }
 
-/// The StatefulSet of a backup, unless its spec cannot be read.
+/// The StatefulSet of a backup, unless its spec cannot be read. That of another application names no object.
 pub fn set_of(backup: &Object) -> Option<Key> {
-    Some(Key::new(STATEFUL_SET, &backup.key.namespace, &BackupSpec::of(backup).ok()?.stateful_set))
+    Some(Key::new(STATEFUL_SET, &backup.key.namespace, BackupSpec::of(backup).ok()?.subject()))
 }
 
 /// The SetBackup whose drill has made a namespace. Only controllers can write that annotation.

@@ -39,7 +39,7 @@ impl Backups {
 
     fn change(&mut self, backup: &Object, is_added: bool) {
         let Ok(SetBackup { spec, status }) = SetBackup::of(backup) else { return };
-        let set = Key::new(STATEFUL_SET, &backup.key.namespace, &spec.stateful_set);
+        let set = Key::new(STATEFUL_SET, &backup.key.namespace, spec.subject());
         let state = match status.phase {
             Phase::Ready => BackupState::Ready,
             Phase::Unavailable => BackupState::Unavailable,
@@ -49,7 +49,7 @@ impl Backups {
         for schedule in schedule_of(backup) {
             change(&mut self.of_schedule, &(schedule, set.clone(), state), backup.key.clone(), is_added);
         }
-        let Some(started) = status.start_time.filter(|_| state == BackupState::Ready) else { return };
+        let Some(started) = status.time().filter(|_| state == BackupState::Ready) else { return };
         for ordinal in status.volumes.iter().filter_map(|volume| volume.ordinal) {
             change(&mut self.of_replica, &(set.clone(), ordinal), (started, backup.key.clone()), is_added);
         }

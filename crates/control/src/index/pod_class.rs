@@ -8,7 +8,7 @@
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use stead_api::{Key, Object};
-use stead_kinds::persistentvolume::directory::hindrance;
+use stead_kinds::persistentvolume::directory::hindrance_to_pods;
 use stead_kinds::pod::placement::host_ports;
 use stead_store::Snapshot;
 
@@ -57,7 +57,7 @@ fn describe_claim(key: &Key, snapshot: &Snapshot, storage: &Storage) -> Option<S
     if matching::is_bound(claim) {
         let volume = snapshot
             .find(VOLUME, "", &volume_name(claim)?)
-            .filter(|one| matching::names_claim(one, claim) && hindrance(one).is_none())?;
+            .filter(|one| matching::names_claim(one, claim) && hindrance_to_pods(one).is_none())?;
         return Some(text(&[&volume.view::<PersistentVolume>().spec.as_ref()?.node_affinity]));
     }
     let is_open = storage.volumes_for(key).next().is_none();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use stead_api::{Key, Object};
-use stead_kinds::persistentvolume::directory::hindrance;
+use stead_kinds::persistentvolume::directory::hindrance_to_pods;
 
 use super::waiting_claim::WaitingClaim;
 use crate::facts::matching;
@@ -65,7 +65,7 @@ pub fn named<'a>(view: &View<'a>, object: &Object, names: Vec<String>) -> Result
             let volume = view.get(VOLUME, "", volume).ok_or_else(|| {
                 format!("persistentvolumeclaim \"{name}\" bound to non-existent persistentvolume \"{volume}\"")
             })?;
-            if let Some(why) = hindrance(volume) {
+            if let Some(why) = hindrance_to_pods(volume) {
                 return Err(format!("persistentvolumeclaim \"{name}\" {why}"));
             }
             claims.bound.push((claim, volume));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use stead_api::{Key, Object};
-use stead_kinds::persistentvolume::directory::hindrance;
+use stead_kinds::persistentvolume::directory::hindrance_to_pods;
 use stead_kinds::persistentvolume::disks::{DISKS, disk_of};
 use stead_kinds::persistentvolume::moves::Move;
 use stead_kinds::persistentvolume::replicas::{has_drbd, is_replicated};
@@ -157,7 +157,8 @@ pub fn by_volume(view: &View, event: &Event) -> Vec<Group> {
     let free = |v: &Arc<Object>| v.view::<PersistentVolume>().spec.as_ref().is_some_and(|s| s.claim_ref.is_none());
     let is_same = |old: &Arc<Object>| has_same_spec(old, &event.object) && old.meta.labels == event.object.meta.labels;
     let is_news = free(&event.object) && !event.old.as_ref().is_some_and(is_same);
-    let place = |volume: &Object| (hindrance(volume), is_replicated(volume).then(|| matching::hostnames(volume)));
+    let place =
+        |volume: &Object| (hindrance_to_pods(volume), is_replicated(volume).then(|| matching::hostnames(volume)));
     // The volume may be back before its claim has noticed the loss.
     let claim = event.old.is_none().then(|| crate::facts::volume::claim_of(&event.object)).flatten();
     let is_back = claim

@@ -8,6 +8,7 @@
 //! pod. The second hook runs whatever has failed, also if the backup is deleted meanwhile. A failed backup keeps no
 //! snapshots. An object that does not decode is left alone, and its condition Ready says why.
 
+mod companions;
 pub mod configuration;
 mod contents;
 pub mod drill;
@@ -24,13 +25,14 @@ mod tests;
 use stead_api::{Key, Object, Quantity};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
-use stead_kinds::statefulset::options::Hook;
+use stead_kinds::statefulset::options::{Hook, Hooks};
 use stead_kinds::stead::condition::{Condition, READY, REFUSED, UNREADABLE};
 use stead_kinds::stead::repository::RepositoryStatus;
-use stead_kinds::stead::set_backup::{BackupStatus, CopiedClaim, SetBackup};
+use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, CopiedClaim, SetBackup};
 use stead_kinds::stead::{Phase, Phased};
 use stead_store::Event;
 
+use crate::controllers::storage::volume::group_snapshot::MEMBERS_MAX;
 use crate::controllers::workloads::statefulset::set::Set;
 use crate::facts::backup::schedule_of;
 use crate::facts::matching::NEEDS_SOURCE;
@@ -184,28 +186,29 @@ fn advance(view: &View, backup: &Object, state: &mut SetBackup, plan: &mut Plan)
         return retained::adopt(view, backup, state, plan)
             .map_or_else(|why| (Phase::Pending, Some(why)), |()| (Phase::Unavailable, None));
     }
-    let name = &state.spec.stateful_set;
-    let Some(set) = view.get(STATEFUL_SET, &backup.key.namespace, name).map(|set| Set::of(*view, set)) else {
-        return (
-            if phase == Phase::Pending { Phase::Pending } else { Phase::Failed },
-            Some(format!("statefulset \"{name}\" not found")),
-        );
+    let sets = match contents::sets_of(view, backup, state) {
+        Ok(sets) => sets,
+        Err(why) => return (if phase == Phase::Pending { Phase::Pending } else { Phase::Failed }, Some(why)),
     };
     let refusal = state.status.conditions.refusal();
-    let hooks = &set.options.hooks;
     let (same, next, outcome) = match phase {
         Phase::Pending => {
-            if let Err(why) = contents::record(&set, backup, state) {
+            let recorded = match sets.first() {
+                Some(set) if state.spec.application.is_none() => contents::record(set, backup, state),
+                _ => contents::record_application(view, backup, state),
+            };
+            if let Err(why) = recorded {
                 return (Phase::Pending, Some(why));
             }
             if facts::backup::made_for(backup).is_none() {
                 configuration::take(view, backup, &mut state.status, plan);
+                companions::record(view, backup, state);
             }
             return (Phase::Preparing, None);
         }
         Phase::Resuming => {
             let failure = state.status.message.clone();
-            return match run_in_pods(&set, backup, hooks.after_snapshot.as_ref(), plan) {
+            return match run_in_sets(&sets, backup, |hooks| &hooks.after_snapshot, plan) {
                 Ok(false) => (Phase::Resuming, failure),
                 Ok(true) if failure.is_none() && state.spec.repository.is_some() => (Phase::Uploading, None),
                 outcome => failure
@@ -217,17 +220,34 @@ fn advance(view: &View, backup: &Object, state: &mut SetBackup, plan: &mut Plan)
         // The pods must not wait between their hooks until a quota allows the snapshots.
         _ if refusal.is_some() => return (Phase::Resuming, refusal),
         Phase::Preparing => {
-            (Phase::Preparing, Phase::Copying, run_in_pods(&set, backup, hooks.before_snapshot.as_ref(), plan))
+            (Phase::Preparing, Phase::Copying, run_in_sets(&sets, backup, |hooks| &hooks.before_snapshot, plan))
         }
         _ => (Phase::Copying, Phase::Resuming, snapshots::take(view, backup, state, plan)),
     };
     outcome.map_or_else(|why| (Phase::Resuming, Some(why)), |is_done| (if is_done { next } else { same }, None))
 }
 
+fn run_in_sets(
+    sets: &[Set],
+    backup: &Object,
+    hook: fn(&Hooks) -> &Option<Hook>,
+    plan: &mut Plan,
+) -> Result<bool, String> {
+    let outcomes =
+        Vec::from_iter(sets.iter().map(|set| run_in_pods(set, backup, hook(&set.options.hooks).as_ref(), plan)));
+    if outcomes.contains(&Ok(false)) {
+        return Ok(false);
+    }
+    outcomes.into_iter().find(Result::is_err).unwrap_or(Ok(true))
+}
+
 /// Runs a hook in the pods of a backup. Returns whether it has ended in all, and a failure only then.
 fn run_in_pods(set: &Set, backup: &Object, hook: Option<&Hook>, plan: &mut Plan) -> Result<bool, String> {
     let Some(hook) = hook else { return Ok(true) };
-    let ordinals = BackupStatus::of(backup).replicas();
+    let ordinals = match BackupSpec::of(backup) {
+        Ok(BackupSpec { application: Some(_), .. }) => set.replica_ordinals().take(MEMBERS_MAX).collect(),
+        _ => BackupStatus::of(backup).replicas(),
+    };
     let mut is_over = true;
     let mut failure = None;
     // The volumes of a replica without a pod on a node are at rest, and no node would answer for it.

@@ -4,9 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stead_api::{Object, Quantity};
 use stead_json::{Value, json};
-use stead_kinds::persistentvolume::directory::{EXCLUDE_FROM_BACKUP, is_excluded_from_backup};
+use stead_kinds::persistentvolume::directory::{
+    BEING_RESTORED, EXCLUDE_FROM_BACKUP, is_being_restored, is_excluded_from_backup,
+};
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupStatus, CopiedClaim, LeftOut, SetBackup};
+use stead_planner::application;
+use stead_planner::claims::{claims_in, key_of, part_of};
+use stead_planner::selection::uses_claim;
 
 use super::is_under_way;
 use crate::controllers::storage::volume::group_snapshot::MEMBERS_MAX;
@@ -14,8 +19,9 @@ use crate::controllers::storage::volume::{directory, snapshot};
 use crate::controllers::workloads::statefulset::claims;
 use crate::controllers::workloads::statefulset::set::Set;
 use crate::facts::backup::{made_for, set_of};
-use crate::facts::names::{CLAIM, SERVICE, SET_BACKUP};
+use crate::facts::names::{CLAIM, SERVICE, SET_BACKUP, STATEFUL_SET};
 use crate::facts::{self, matching};
+use crate::plan::View;
 
 /// Writes into the status what is backed up.
 ///
@@ -37,10 +43,9 @@ pub fn record(set: &Set, backup: &Object, state: &mut SetBackup) -> Result<(), S
     let mut left_out = Vec::new();
     for &ordinal in &ordinals {
         for (template, _) in set.claim_templates() {
-            let claim = claims::name_of(set, template, ordinal);
-            let size = matching::capacity(bound(&claim)?.1).to_string();
+            let (claim, volume) = bound(&claims::name_of(set, template, ordinal))?;
             let template = Some(template.to_owned());
-            volumes.push(CopiedClaim { template, ordinal: Some(ordinal), claim, size, ..CopiedClaim::default() });
+            volumes.push(CopiedClaim { template, ordinal: Some(ordinal), spec: None, ..copied(claim, volume) });
         }
     }
     // A new replica shares the named claims with the others.
@@ -53,16 +58,13 @@ pub fn record(set: &Set, backup: &Object, state: &mut SetBackup) -> Result<(), S
         } else if !snapshot::can_be_taken(view, volume) {
             left_out.push(LeftOut { claim: name.into(), reason: "no snapshot can be taken of its volume".into() });
         } else if !volumes.iter().any(|known| known.claim == name) {
-            let size = matching::capacity(volume).to_string();
-            let spec = claim.value().get("spec").cloned();
-            volumes.push(CopiedClaim { claim: name.into(), size, spec, ..CopiedClaim::default() });
+            volumes.push(copied(claim, volume));
         }
     }
     let lacks_replicas = ordinals.is_empty() && set.claim_templates().next().is_some();
     if lacks_replicas || ordinals.len() > MEMBERS_MAX || !(1..=MEMBERS_MAX).contains(&volumes.len()) {
         return Err(format!("a backup needs between 1 and {MEMBERS_MAX} replicas and claims"));
     }
-    check_rivals(set, &volumes)?;
     if state.spec.repository.is_some() {
         super::repository::of(view.snapshot, backup)?;
         let mut claims = volumes.iter().map(|volume| &volume.claim);
@@ -70,31 +72,104 @@ pub fn record(set: &Set, backup: &Object, state: &mut SetBackup) -> Result<(), S
             return Err(format!("claim {name} has another provisioner, so its data cannot go into a repository"));
         }
     }
-    let sizes = volumes.iter().filter_map(CopiedClaim::capacity);
-    let size = Quantity::from_bytes(sizes.fold(0, |sum: i64, size| sum.saturating_add(size.value())));
     let annotations: BTreeMap<_, _> =
         set.object.meta.annotations.iter().filter(|(name, _)| name.starts_with("stead.local/")).collect();
     let service = view.get(SERVICE, set.namespace(), set.value["spec"]["serviceName"].as_str().unwrap_or_default());
     state.status = BackupStatus {
-        start_time: Some(view.now),
-        size: Some(size.to_string()),
-        volumes,
         ordinals,
         left_out,
         stateful_set: json!({"metadata": {"annotations": annotations}, "spec": set.value["spec"]}),
         service: service.map_or(Value::Null, |service| service.value()["spec"].clone()),
-        ..BackupStatus::default()
+        ..begin(view, backup, volumes)?
     };
     Ok(())
 }
 
+/// The same for `spec.application`. Its objects are read when the data is uploaded.
+pub fn record_application(view: &View, backup: &Object, state: &mut SetBackup) -> Result<(), String> {
+    let namespace = &*backup.key.namespace;
+    let target = application::of_backup(&state.spec, namespace);
+    let target = target.ok_or_else(|| format!("application has to be such as deploy/wiki or ns/{namespace}"))?;
+    super::repository::of(view.snapshot, backup)?;
+    let objects = application::in_namespace(view.snapshot, namespace, view.snapshot.kinds());
+    let mut volumes = Vec::new();
+    let mut left_out = Vec::new();
+    for claim in part_of(&claims_in(&objects), &target).keys().filter_map(|name| view.at(&key_of(name))) {
+        let reason = match directory::volume_of(view, claim) {
+            _ if is_excluded_from_backup(claim) => format!("it has the annotation {EXCLUDE_FROM_BACKUP}"),
+            _ if claim.meta.is_deleting() => "it is being deleted".into(),
+            Some(volume) if directory::is_directory(volume) => {
+                volumes.push(copied(claim, volume));
+                continue;
+            }
+            _ => "Stead has not provisioned its volume".into(),
+        };
+        left_out.push(LeftOut { claim: claim.key.name.to_string(), reason });
+    }
+    if !(1..=MEMBERS_MAX).contains(&volumes.len()) {
+        return Err(format!("a backup needs between 1 and {MEMBERS_MAX} claims, and {target} has {}", volumes.len()));
+    }
+    state.status = BackupStatus { left_out, ..begin(view, backup, volumes)? };
+    Ok(())
+}
+
+fn copied(claim: &Object, volume: &Object) -> CopiedClaim {
+    CopiedClaim {
+        claim: claim.key.name.to_string(),
+        created: claim.meta.creation_timestamp,
+        size: matching::capacity(volume).to_string(),
+        spec: claim.value().get("spec").cloned(),
+        ..CopiedClaim::default()
+    }
+}
+
+fn begin(view: &View, backup: &Object, volumes: Vec<CopiedClaim>) -> Result<BackupStatus, String> {
+    check_rivals(view, backup, &volumes)?;
+    require_settled(view, backup, &volumes)?;
+    let sizes = volumes.iter().filter_map(CopiedClaim::capacity);
+    let size = Quantity::from_bytes(sizes.fold(0, |sum: i64, size| sum.saturating_add(size.value())));
+    Ok(BackupStatus { start_time: Some(view.now), size: Some(size.to_string()), volumes, ..BackupStatus::default() })
+}
+
+/// During a restore, some claims have the old data and others the new.
+pub fn require_settled(view: &View, backup: &Object, volumes: &[CopiedClaim]) -> Result<(), String> {
+    for claim in volumes.iter().filter_map(|volume| view.get(CLAIM, &backup.key.namespace, &volume.claim)) {
+        if directory::volume_of(view, claim).is_some_and(|volume| is_being_restored(volume)) {
+            return Err(format!("claim {} {BEING_RESTORED}", claim.key.name));
+        }
+    }
+    Ok(())
+}
+
+/// The sets whose hooks a backup runs.
+pub fn sets_of<'a>(view: &View<'a>, backup: &Object, state: &SetBackup) -> Result<Vec<Set<'a>>, String> {
+    let namespace = &backup.key.namespace;
+    if state.spec.application.is_some() {
+        let sets = view.list(STATEFUL_SET, namespace).filter(|set| uses_any(set, &state.status.volumes));
+        return Ok(sets.map(|set| Set::of(*view, set)).collect());
+    }
+    let name = &state.spec.stateful_set;
+    let set = view.get(STATEFUL_SET, namespace, name).ok_or_else(|| format!("statefulset \"{name}\" not found"))?;
+    Ok(vec![Set::of(*view, set)])
+}
+
+fn uses_any(set: &Object, volumes: &[CopiedClaim]) -> bool {
+    let value = set.value();
+    volumes.iter().any(|volume| uses_claim(&value, &volume.claim))
+}
+
 /// A set, and a claim that sets share, is in one backup at a time.
-pub fn check_rivals(set: &Set, volumes: &[CopiedClaim]) -> Result<(), String> {
-    let unfinished = set.view.index.links.unfinished_in(SET_BACKUP, &set.object.key.namespace);
-    for other in unfinished.filter_map(|key| set.view.at(key)).filter(|other| is_under_way(Phase::of(other))) {
+pub fn check_rivals(view: &View, backup: &Object, volumes: &[CopiedClaim]) -> Result<(), String> {
+    let concerns = |one: &Object, volumes: &[CopiedClaim]| {
+        set_of(one).and_then(|set| view.at(&set)).is_some_and(|set| uses_any(set, volumes))
+    };
+    let unfinished = view.index.links.unfinished_in(SET_BACKUP, &backup.key.namespace);
+    for other in unfinished.filter_map(|key| view.at(key)).filter(|other| is_under_way(Phase::of(other))) {
         let theirs = BackupStatus::of(other);
         let shares_claim = volumes.iter().any(|own| theirs.volume_of(&own.claim).is_some());
-        if shares_claim || set_of(other).as_ref() == Some(&set.object.key) {
+        let shares_set =
+            set_of(other) == set_of(backup) || concerns(other, volumes) || concerns(backup, &theirs.volumes);
+        if shares_claim || shares_set {
             return Err(format!("backup {} is under way", other.key.name));
         }
     }

@@ -112,9 +112,9 @@ impl<'a> Drill<'a> {
         self.view.at(self.view.index.backups.made_by(self.owner, BackupState::Ready).next_back()?)
     }
 
-    /// Until a schedule has a backup of its own, a requested drill takes the one that `stead protect` has made.
-    fn first_backup(&self) -> Option<&'a Arc<Object>> {
-        if self.spec.schedule.is_none() || self.status.last_successful_time.is_some() {
+    /// A restore takes the newest backup also if no schedule has made it, and so does a drill on request.
+    fn newest_alike(&self) -> Option<&'a Arc<Object>> {
+        if self.spec.schedule.is_none() {
             return None;
         }
         let is_alike = |backup: &&Arc<Object>| {
@@ -123,7 +123,7 @@ impl<'a> Drill<'a> {
                 && SetBackup::of(backup).is_ok_and(|other| other.spec.is_like(&self.spec))
         };
         let all = self.view.list(SET_BACKUP, &self.owner.key.namespace);
-        all.filter(is_alike).max_by_key(|backup| backup.meta.creation_timestamp)
+        all.filter(is_alike).max_by_key(|backup| BackupStatus::of(backup).time())
     }
 
     fn is_due(&mut self) -> bool {
@@ -133,7 +133,8 @@ impl<'a> Drill<'a> {
         }
         let Some(backup) = self.newest_backup() else { return false };
         let Some(schedule) = &spec.schedule else {
-            return self.status.drill.backup.as_deref() != Some(&*backup.key.name);
+            return self.status.drill.backup.as_deref() != Some(&*backup.key.name)
+                && BackupStatus::of(backup).drill_result.is_none();
         };
         let last = self.status.drill.start_time.or(self.owner.meta.creation_timestamp).unwrap_or(self.view.now);
         let next = Schedule::parse(schedule).ok().and_then(|schedule| schedule.next(last, &TimeZone::UTC));
@@ -149,7 +150,8 @@ impl<'a> Drill<'a> {
         let view = self.view;
         let owner = self.owner;
         let request = owner.meta.annotation(DRILL_REQUEST);
-        if (request.is_none() || request == self.status.drill.request.as_deref()) && !self.is_due() {
+        let is_requested = request.is_some() && request != self.status.drill.request.as_deref();
+        if !is_requested && !self.is_due() {
             return Ok(());
         }
         // Two drills of a namespace would each get the rest of its quota.
@@ -164,7 +166,11 @@ impl<'a> Drill<'a> {
             request: request.map(str::to_owned),
             ..DrillStatus::default()
         };
-        let backup = self.newest_backup().or_else(|| self.first_backup()).ok_or("no backup is Ready")?;
+        if self.spec.application.is_some() {
+            return Err("only the backups of a StatefulSet have drills".into());
+        }
+        let alike = if is_requested { self.newest_alike() } else { None };
+        let backup = alike.or_else(|| self.newest_backup()).ok_or("no backup is Ready")?;
         self.status.drill.backup = Some(backup.key.name.to_string());
         let mut saved = BackupStatus::of(backup);
         if saved.replicas().is_empty() {
@@ -220,6 +226,7 @@ impl<'a> Drill<'a> {
         let is_restored = restore.is_some_and(|restore| Phase::of(restore) == Phase::Ready);
         let timeout = self.spec.drill.as_ref().and_then(|spec| spec.timeout_seconds).unwrap_or(TIMEOUT_SECONDS_DEFAULT);
         if self.seconds() >= i64::from(timeout) {
+            self.record(DrillPhase::Failed);
             return Err(match restore.filter(|_| !is_restored) {
                 Some(restore) => format!("the set was not ready after {timeout} s: {}", hindrances(&view, restore)),
                 None => format!("the check had not ended after {timeout} s"),
@@ -227,21 +234,24 @@ impl<'a> Drill<'a> {
         }
         self.plan.wake(facts::after(view.now, LOOK_EVERY_SECONDS));
         let Some(restore) = restore else { return self.prepare() };
-        check_volumes(&view, &namespace)?;
-        if let Some(why) = RestoreStatus::of(restore).repository_error {
+        // A lack of room or an outage says nothing about the backup.
+        if let Some(why) = check_volumes(&view, &namespace).err().or(RestoreStatus::of(restore).repository_error) {
+            if ["damaged", "corrupt", "cannot be restored"].iter().any(|words| why.contains(words)) {
+                self.record(DrillPhase::Failed);
+            }
             return Err(why);
         }
         if Phase::of(restore) == Phase::Failed {
             return Err(hindrances(&view, restore));
         }
         if !is_restored {
-            return check_configuration(&view, &namespace);
+            return check_configuration(&view, &namespace).inspect_err(|_| self.record(DrillPhase::Failed));
         }
         if self.status.drill.phase == Some(DrillPhase::Restoring) {
             self.status.drill.phase = Some(DrillPhase::Checking);
             self.status.drill.restore_seconds = Some(self.seconds());
         }
-        if self.check(restore, timeout)? {
+        if self.check(restore, timeout).inspect_err(|_| self.record(DrillPhase::Failed))? {
             self.pass();
         }
         Ok(())
@@ -266,7 +276,18 @@ impl<'a> Drill<'a> {
         Ok(passed >= set.view::<StatefulSet>().spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1).max(1))
     }
 
+    /// Writes the result into the backup that was tried, where restores and retention read it.
+    fn record(&mut self, result: DrillPhase) {
+        let name = self.status.drill.backup.as_deref().unwrap_or_default();
+        if *self.owner.key.name == *name {
+            self.status.drill_result = Some(result);
+        } else if let Some(backup) = self.view.get(SET_BACKUP, &self.owner.key.namespace, name) {
+            self.plan.set_status(backup, &BackupStatus { drill_result: Some(result), ..BackupStatus::of(backup) });
+        }
+    }
+
     fn pass(&mut self) {
+        self.record(DrillPhase::Passed);
         self.status.drill.phase = Some(DrillPhase::Passed);
         self.status.drill.seconds = Some(self.seconds());
         self.status.last_proven_restore_time = Some(facts::whole_seconds(self.view.now));

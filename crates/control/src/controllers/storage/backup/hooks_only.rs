@@ -66,7 +66,7 @@ pub fn reconcile(view: &View, backup: &Object, state: SetBackup) -> Plan {
 fn advance(set: &Set, backup: &Object, status: &mut BackupStatus, plan: &mut Plan) -> Result<Phase, String> {
     let hooks = &set.options.hooks;
     Ok(match status.phase {
-        Phase::Pending if contents::check_rivals(set, &[]).is_err() => Phase::Pending,
+        Phase::Pending if contents::check_rivals(&set.view, backup, &[]).is_err() => Phase::Pending,
         Phase::Pending => {
             let pods = set.view.owned(&set.object.meta.uid).filter(|owned| owned.key.kind == POD);
             let ordinals = pods.filter_map(|pod| facts::ordinal::ordinal_in(set.name(), &pod.key.name));

@@ -27,7 +27,7 @@ use crate::index::links::Link;
 use crate::plan::{Controller, Plan, Settles, View, Watch};
 
 /// On the set and its claims: the uid of the SetRestore.
-const RESTORED_BY: &str = "stead.local/restored-by";
+pub(super) const RESTORED_BY: &str = "stead.local/restored-by";
 /// Keeps a restore while it has claims and no set.
 const CLEAN_UP: &str = "stead.local/unfinished-restore";
 
@@ -190,7 +190,9 @@ fn create(view: &View, restore: &Object, asked: &RestoreSpec) -> Result<(Plan, V
     let saved = &backup.status;
     let mut spec = saved.set_spec().clone();
     if !spec["template"]["metadata"]["labels"].is_object() || !spec["selector"].is_object() {
-        return Err(format!("setbackup {wanted:?} contains no StatefulSet"));
+        return Err(format!(
+            "setbackup {wanted:?} contains no StatefulSet; `stead restore` brings other applications back"
+        ));
     }
     if backup.spec.stateful_set != name {
         rename(view, namespace, name, &mut spec)?;
@@ -198,6 +200,8 @@ fn create(view: &View, restore: &Object, asked: &RestoreSpec) -> Result<(Plan, V
     if let Some(ordinal) = backup.spec.ordinal {
         (spec["replicas"], spec["ordinals"]) = (json!(1), json!({"start": ordinal}));
     }
+    let is_in_old_place = backup.spec.stateful_set == name
+        && asked.from_namespace.as_deref().unwrap_or(home_of(view.snapshot, namespace)) == namespace;
     let mut claims = claims_of_templates(name, &spec, saved)?;
     claims.extend(named_claims(view, restore, asked, &backup, &mut spec)?);
     let labels = &spec["selector"]["matchLabels"];
@@ -219,6 +223,10 @@ fn create(view: &View, restore: &Object, asked: &RestoreSpec) -> Result<(Plan, V
             let mut value = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
                 "metadata": metadata(&claim.name, &claim.template), "spec": claim.template["spec"]});
             restore_into(&mut value, claim.volume);
+            if let Some(to) = saved.time().filter(|_| is_in_old_place) {
+                let restored = stead_planner::claims::Restored { to, at: view.now };
+                value["metadata"]["annotations"][stead_planner::claims::RESTORED] = json!(restored.to_string());
+            }
             if is_in_drill(view.snapshot, restore) {
                 value["metadata"]["annotations"][EXCLUDE_FROM_BACKUP] = json!("true");
             }
@@ -235,6 +243,10 @@ fn create(view: &View, restore: &Object, asked: &RestoreSpec) -> Result<(Plan, V
     let metadata = metadata(name, &saved.stateful_set);
     let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": metadata, "spec": spec});
     plan.create(STATEFUL_SET, set);
+    // A copy is no part of its original's release.
+    if is_in_old_place {
+        super::companions::restore(view, restore, saved, &mut plan);
+    }
     Ok((plan, claims.into_iter().map(|claim| claim.name).collect()))
 }
 

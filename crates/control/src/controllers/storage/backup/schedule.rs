@@ -4,7 +4,7 @@
 //! cause one backup. The condition Healthy says whether the newest backup has worked.
 
 use jiff::tz::TimeZone;
-use stead_api::Object;
+use stead_api::{Key, Object};
 use stead_apiserver::admission::MAY_COPY;
 use stead_json::json;
 use stead_kinds::cronjob::schedule::Schedule;
@@ -12,6 +12,8 @@ use stead_kinds::stead::condition::{Condition, HEALTHY, Truth};
 use stead_kinds::stead::drill::DrillPhase;
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, SetBackup};
 use stead_kinds::stead::{KeepRules, Phase};
+use stead_planner::listing::Backup;
+use stead_planner::retention::{Policy, Retention};
 
 use super::{on_refusal, show};
 use crate::facts::backup::SCHEDULE;
@@ -42,13 +44,13 @@ pub fn reconcile(view: &View, object: &Object, state: SetBackup) -> Plan {
     let made = |state| view.index.backups.made_by(object, state);
     // The server applies the rules to a repository, and deletes the objects of what it has removed there.
     let keep = if spec.repository.is_some() { usize::MAX } else { spec.rules.keep.unwrap_or(KEPT_DEFAULT) };
-    for (backups, kept) in [(made(BackupState::Ready), keep), (made(BackupState::Failed), FAILED_KEPT)] {
-        let surplus = backups.len().saturating_sub(kept);
-        let drill = &status.drill;
-        let is_restoring = drill.phase == Some(DrillPhase::Restoring);
-        let unused = backups.take(surplus).filter(|key| !is_restoring || drill.backup.as_deref() != Some(&key.name));
-        plan.add_for_each(view, unused.filter_map(|key| view.at(key)), |plan, one| plan.delete(one));
+    let mut surplus = Vec::from_iter(made(BackupState::Failed).rev().skip(FAILED_KEPT));
+    if made(BackupState::Ready).len() > keep {
+        surplus.extend(expired(view, made(BackupState::Ready).collect(), keep));
     }
+    let drill = &status.drill;
+    surplus.retain(|key| !drill.is_running() || drill.backup.as_deref() != Some(&key.name));
+    plan.add_for_each(view, surplus.into_iter().filter_map(|key| view.at(key)), |plan, one| plan.delete(one));
     let states = [BackupState::Unfinished, BackupState::Ready, BackupState::Unavailable, BackupState::Failed];
     let newest = states.into_iter().filter_map(|state| made(state).next_back()).max().and_then(|key| view.at(key));
     let created = newest.and_then(|one| one.meta.creation_timestamp).max(object.meta.creation_timestamp);
@@ -88,9 +90,28 @@ pub fn reconcile(view: &View, object: &Object, state: SetBackup) -> Plan {
     plan
 }
 
+/// Those of a schedule's local backups that its retention does not keep. The oldest comes first.
+fn expired<'a>(view: &View, mut ready: Vec<&'a Key>, keep: usize) -> Vec<&'a Key> {
+    let mut backups = Vec::new();
+    for object in ready.iter().filter_map(|key| view.at(key)) {
+        let status = BackupStatus::of(object);
+        backups.push(Backup {
+            id: object.key.name.to_string(),
+            set: object.key.name.to_string(),
+            // A further whole copy for the last drill that has passed could fill the disk.
+            drill: status.drill_result.filter(|result| *result == DrillPhase::Failed),
+            ..Backup::of_set(&object.key.namespace, &status)
+        });
+    }
+    let Some(newest) = backups.last() else { return Vec::new() };
+    let verdicts = Policy::plain(Retention { last: keep, ..Retention::default() }).judge(&backups, newest);
+    ready.retain(|key| verdicts.get(&*key.name).is_some_and(Vec::is_empty));
+    ready
+}
+
 /// A wrong name shows at once, and not only on the night of the first backup.
 fn missing_reference(view: &View, namespace: &str, spec: &BackupSpec) -> Option<String> {
-    if view.get(STATEFUL_SET, namespace, &spec.stateful_set).is_none() {
+    if spec.application.is_none() && view.get(STATEFUL_SET, namespace, &spec.stateful_set).is_none() {
         return Some(format!("statefulset {:?} not found", spec.stateful_set));
     }
     let name = spec.repository.as_ref()?;

@@ -48,6 +48,7 @@ pub fn take(view: &View, backup: &Object, state: &mut SetBackup, plan: &mut Plan
         at if at > view.now => plan.wake(at),
         _ => return Err("the snapshots were not ready after six hours".into()),
     }
+    super::contents::require_settled(view, backup, &state.status.volumes)?;
     let find = |one: &CopiedClaim| {
         view.get(CLAIM, namespace, &one.claim).ok_or_else(|| format!("claim {:?} is gone", one.claim))
     };
@@ -77,6 +78,10 @@ pub fn take(view: &View, backup: &Object, state: &mut SetBackup, plan: &mut Plan
     }
     let is_complete = state.status.volumes.iter().all(|one| one.snapshot.is_some());
     if is_complete {
+        // The members of a group are dated only when their copies are complete.
+        let taken = [GROUP_SNAPSHOT, SNAPSHOT].into_iter().flat_map(|kind| lookup::controlled(view, kind, backup));
+        let last = taken.filter_map(|one| one.value()["status"]["creationTime"].as_str()?.parse().ok()).max();
+        state.status.data_time = state.status.start_time.max(last);
         super::retained::mark(view, backup, state, plan)?;
     }
     Ok(is_complete)

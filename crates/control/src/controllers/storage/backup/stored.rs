@@ -7,7 +7,7 @@
 use stead_api::{Key, Object};
 use stead_json::json;
 use stead_kinds::stead::Phase;
-use stead_kinds::stead::repository::BackupRepository;
+use stead_kinds::stead::repository::{BackupRepository, Mode, RepositorySpec};
 use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
 use stead_kinds::stead::set_restore::RestoreStatus;
 use stead_store::Event;
@@ -26,6 +26,8 @@ pub const RESTORED_CLAIM: &str = "stead.local/restored-claim";
 pub const SOURCE_PREFIX: &str = "backup:";
 /// Keeps a backup or a restore while claims wait for its data.
 const AS_SOURCE: &str = "stead.local/source-protection";
+/// Each attempt derives the repository's key.
+const TRY_AGAIN_SECONDS: i64 = 30;
 const NOT_STORED: &str = "the data source is in no repository";
 
 /// The SetBackup itself, or the one that a SetRestore has read.
@@ -73,6 +75,16 @@ pub(super) fn sync_backup(view: &View, backup: &Object, state: SetBackup, plan: 
     let error = status.repository_error.clone();
     let repository = repository::of(view.snapshot, backup);
     let (phase, message) = if status.id.is_some() {
+        let takes_writes = repository
+            .as_ref()
+            .is_ok_and(|one| RepositorySpec::of(one).is_ok_and(|spec| spec.access != Mode::ReadOnly));
+        if takes_writes
+            && status.drill_result != status.stored_drill_result
+            && !facts::cluster::is_suspended(view.snapshot, backup)
+        {
+            plan.transfer(backup);
+            plan.wake(facts::after(view.now, TRY_AGAIN_SECONDS));
+        }
         let trouble = error.or(repository.err());
         snapshots::discard(view, backup, plan);
         refer_to(&mut status, "SetBackup", &backup.key.name);
@@ -109,8 +121,7 @@ pub(super) fn fetch_record(view: &View, restore: &Object, status: RestoreStatus,
     if refusal.is_none() {
         plan.transfer(restore);
     }
-    // Each attempt derives the repository's key.
-    plan.wake(facts::after(view.now, if error.is_some() { 30 } else { repository::ASK_EVERY_SECONDS }));
+    plan.wake(facts::after(view.now, if error.is_some() { TRY_AGAIN_SECONDS } else { repository::ASK_EVERY_SECONDS }));
     show(view, restore, status, Phase::Pending, refusal.or(error), plan);
 }
 

@@ -13,6 +13,8 @@ use stead_kinds::defaulting::put;
 use stead_kinds::statefulset::options::LostVolume;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, CopiedClaim, SetBackup};
+use stead_planner::claims::{Claim, Claims};
+use stead_planner::point::Point;
 
 use super::pods::Pods;
 use super::set::{Set, note};
@@ -121,13 +123,24 @@ pub fn replacement(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Seed>
         let peers = || pods.with(PodState::is_healthy).filter(|peer| *peer != ordinal);
         return copy_of(set, ordinal, peers().find(|peer| !leaders.contains(*peer)).or(peers().next()), plan);
     }
-    let newest_first = set.view.index.backups.of_replica(&set.object.key, ordinal);
-    newest_first.filter_map(|key| set.view.at(key)).find_map(|backup| {
-        let mut volumes = BackupStatus::of(backup).volumes;
-        volumes.retain(|volume| volume.ordinal == Some(ordinal));
-        let has_all = set.claim_templates().all(|(name, _)| volumes.iter().any(|volume| volume.has_template(name)));
-        has_all.then(|| Seed::of_backup(volumes))
-    })
+    let names = set.claim_templates().map(|(name, _)| claims::name_of(set, name, ordinal));
+    let wanted: Claims = names.map(|name| (format!("{}/{name}", set.namespace()), Claim::default())).collect();
+    let mut points = Vec::new();
+    for key in set.view.index.backups.of_replica(&set.object.key, ordinal) {
+        points.extend(Point::of_set_backup(&key.namespace, &key.name, &SetBackup::of(set.view.at(key)?).ok()?));
+        // Nothing speaks against this one, so the planner would take no older one.
+        if points
+            .last()
+            .is_some_and(|point| !point.has_failed_drill() && wanted.keys().all(|claim| point.held.contains_key(claim)))
+        {
+            break;
+        }
+    }
+    let chosen = stead_planner::plan::plan(&Vec::from_iter(&points), &wanted, &|_| true);
+    let source = chosen.sources.values().next().filter(|_| chosen.lost.is_empty())?;
+    let mut volumes = BackupStatus::of(set.view.get(SET_BACKUP, set.namespace(), &source.point.name)?).volumes;
+    volumes.retain(|volume| volume.ordinal == Some(ordinal));
+    Some(Seed::of_backup(volumes))
 }
 
 fn copy_of(set: &Set, ordinal: i64, source: Option<i64>, plan: &mut Plan) -> Option<Vec<Seed>> {

@@ -1,0 +1,76 @@
+//! What a SetRestore needs so that the set runs under its old name, and so that Helm and kubectl know it again.
+//!
+//! Guarantee: the status has nothing secret. `kubectl apply` keeps the data of a Secret in an annotation.
+
+use stead_api::Object;
+use stead_json::{Value, json};
+use stead_kinds::defaulting::put;
+use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
+
+use super::configuration::{kind_of, may_copy};
+use super::restore::RESTORED_BY;
+use crate::facts::names::{CONFIG_MAP, SECRET, SERVICE, SERVICE_ACCOUNT, STATEFUL_SET};
+use crate::plan::{Action, Plan, View};
+
+/// For all of them. The record of a retained backup has to fit into an annotation.
+const BYTES_MAX: usize = 64 << 10;
+
+pub fn record(view: &View, backup: &Object, state: &mut SetBackup) {
+    let spec = state.status.set_spec();
+    let mut named = vec![
+        (SERVICE_ACCOUNT, spec["template"]["spec"]["serviceAccountName"].as_str().unwrap_or_default()),
+        (STATEFUL_SET, &state.spec.stateful_set),
+        (SERVICE, spec["serviceName"].as_str().unwrap_or_default()),
+    ];
+    for entry in state.status.configuration.iter().filter(|entry| entry.copy.is_some()) {
+        named.push((kind_of(entry), &entry.name));
+    }
+    let mut companions = Vec::new();
+    let mut bytes = 0;
+    for object in named.into_iter().filter_map(|(kind, name)| view.get(kind, &backup.key.namespace, name)) {
+        let companion = outline(object);
+        bytes += companion.to_bytes().len();
+        if bytes <= BYTES_MAX {
+            companions.push(companion);
+        }
+    }
+    state.status.companions = companions;
+}
+
+fn outline(object: &Object) -> Value {
+    let old = object.value();
+    let mut new = json!({"metadata": {}});
+    for field in ["apiVersion", "kind", "imagePullSecrets", "automountServiceAccountToken"] {
+        put(&mut new, field, old.get(field).cloned());
+    }
+    for field in ["name", "labels", "managedFields"] {
+        put(&mut new["metadata"], field, old["metadata"].get(field).cloned());
+    }
+    let has_data = [SECRET, CONFIG_MAP].contains(&object.key.kind);
+    for (name, value) in old["metadata"]["annotations"].as_object().into_iter().flatten() {
+        if name.starts_with("meta.helm.sh/") || !has_data && !name.ends_with("/last-applied-configuration") {
+            new["metadata"]["annotations"][name.as_str()] = value.clone();
+        }
+    }
+    new
+}
+
+/// Completes the creations of a restore. Roles are left to `stead restore`, because the author may lack their rights.
+pub fn restore(view: &View, restore: &Object, saved: &BackupStatus, plan: &mut Plan) {
+    let namespace = &*restore.key.namespace;
+    if let Some(account) = saved.companions.iter().find(|one| one["kind"] == "ServiceAccount")
+        && view.get(SERVICE_ACCOUNT, namespace, account["metadata"]["name"].as_str().unwrap_or_default()).is_none()
+        && may_copy(restore, SECRET)
+    {
+        let mut account = account.clone();
+        account["metadata"]["namespace"] = json!(namespace);
+        plan.create(SERVICE_ACCOUNT, account);
+        plan.actions.rotate_right(1);
+    }
+    for action in &mut plan.actions {
+        if let Action::Create { value, .. } = action {
+            value["metadata"]["annotations"][RESTORED_BY] = json!(restore.meta.uid);
+            saved.add_metadata(value);
+        }
+    }
+}
