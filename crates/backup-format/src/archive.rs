@@ -22,6 +22,9 @@ use crate::manifest::{self, Manifest, STATIC, Volume};
 /// Enough for a million volumes.
 const MANIFEST_BYTES_MAX: u64 = 512 << 20;
 
+/// In place of the chosen namespace.
+pub const ALL_NAMESPACES: &str = "*";
+
 /// What a restore has to know of a backup besides its data.
 #[derive(Clone, Default)]
 pub struct Contents {
@@ -41,7 +44,8 @@ impl Contents {
         for line in BufReader::new(text).lines().skip(1) {
             let (key, json) = exported::object_of(&line?).context("it is damaged")?;
             self.object_count += 1;
-            let is_chosen = namespace.is_some_and(|chosen| ["", chosen].contains(&&*key.namespace));
+            let is_chosen =
+                namespace.is_some_and(|chosen| chosen == ALL_NAMESPACES || ["", chosen].contains(&&*key.namespace));
             if is_chosen || [VOLUME, SNAPSHOT_CONTENT, NAMESPACE].contains(&key.kind) {
                 self.objects.insert(key, serde_json::from_slice(&json.unwrap_or_default()).context("it is damaged")?);
             }

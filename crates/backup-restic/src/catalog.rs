@@ -18,6 +18,8 @@ use crate::{Backup, Identity};
 /// The member with the objects of a backup.
 pub const RECORD: &str = "record";
 const ID: &str = "stead-backup";
+/// Between a claim and its creation, in a key of the description. Earlier releases take that for a volume with files.
+const CREATED: &str = " created ";
 
 /// The snapshots of a repository, also those of other programs.
 #[derive(Default)]
@@ -98,7 +100,12 @@ fn backup_of(record: &SnapshotFile) -> Backup {
         [ID, "name", "namespace", "set", "series"].map(|name| tag(record, name).to_owned());
     let [volumes, bytes] = ["volumes", "bytes"].map(|name| tag(record, name).parse().unwrap_or(0));
     let is_incomplete = tag(record, "incomplete") == "true";
-    let has_files = serde_json::from_str(record.description.as_deref().unwrap_or_default()).unwrap_or_default();
+    let mut has_files: BTreeMap<String, bool> =
+        serde_json::from_str(record.description.as_deref().unwrap_or_default()).unwrap_or_default();
+    let claim_in =
+        |key: String| key.split_once(CREATED).and_then(|(claim, time)| Some((claim.into(), time.parse().ok()?)));
+    let claims =
+        has_files.extract_if(.., |key, _| key.contains(CREATED)).filter_map(|(key, _)| claim_in(key)).collect();
     let cluster = Identity {
         id: tag(record, "cluster").into(),
         name: tag(record, "cluster-name").into(),
@@ -109,6 +116,8 @@ fn backup_of(record: &SnapshotFile) -> Backup {
         cluster,
         policy: Policy::from_tag(tag(record, "policy")),
         damage: None,
+        drill: None,
+        claims,
         has_files,
         id,
         name,
@@ -123,9 +132,11 @@ fn backup_of(record: &SnapshotFile) -> Backup {
 }
 
 pub(crate) fn new_snapshot(backup: &Backup) -> SnapshotFile {
+    let mut description = backup.has_files.clone();
+    description.extend(backup.claims.iter().map(|(claim, time)| (format!("{claim}{CREATED}{time}"), true)));
     let mut snapshot = SnapshotFile {
         time: backup.time.to_zoned(TimeZone::UTC),
-        description: serde_json::to_string(&backup.has_files).ok().filter(|_| !backup.has_files.is_empty()),
+        description: serde_json::to_string(&description).ok().filter(|_| !description.is_empty()),
         ..SnapshotFile::default()
     };
     let texts = [

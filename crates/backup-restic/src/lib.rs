@@ -15,6 +15,7 @@ mod catalog;
 mod check;
 mod cipher;
 mod commit;
+mod drills;
 mod extract;
 mod failure;
 mod index;

@@ -47,7 +47,7 @@ fn forget(opened: &Opened, lock: &Lock, forgotten: &[String]) -> Result<()> {
     for group in [records, parts] {
         remove(opened, lock, group.iter().map(|snapshot| path_of(FileType::Snapshot, &snapshot.id)))?;
     }
-    Ok(())
+    remove(opened, lock, crate::drills::paths_of(opened, forgotten)?.into_iter())
 }
 
 fn remove(opened: &Opened, lock: &Lock, paths: impl Iterator<Item = String>) -> Result<()> {

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use stead_file_tree::room::Room;
 use stead_io::channel::Meter;
+use stead_kinds::stead::drill::DrillPhase;
 
 use crate::access::{Access, Key, Mode};
 use crate::audit::Audit;
@@ -18,7 +19,7 @@ use crate::failure::{Failure, Kind};
 use crate::index::{Index, State};
 use crate::lock::{self, Lock, Sharing};
 use crate::open::Opened;
-use crate::{Backup, check, commit, prune, restore};
+use crate::{Backup, check, commit, drills, prune, restore};
 
 /// How long a task waits for a lock, unless it names its own time.
 pub const LOCK_WAIT: Duration = Duration::from_secs(6 * 3600);
@@ -65,6 +66,10 @@ pub enum Task {
         member: Member,
         paths: Vec<PathBuf>,
     },
+    NoteDrill {
+        backup: String,
+        result: DrillPhase,
+    },
     /// Removes backups and unused data. It waits this long for the locks of others.
     Prune {
         forgotten: Vec<String>,
@@ -110,7 +115,8 @@ fn perform_in(opened: &Opened, access: &Access, task: Task) -> Result<Value> {
                 key: Key::Master(serde_json::to_value(&opened.key)?),
                 ..access.clone()
             };
-            let backups = Snapshots::read(opened)?.backups();
+            let mut backups = Snapshots::read(opened)?.backups();
+            drills::add_results(opened, &mut backups)?;
             opened.require_presence()?;
             return Ok(json!([access, backups]));
         }
@@ -121,6 +127,10 @@ fn perform_in(opened: &Opened, access: &Access, task: Task) -> Result<Value> {
         }
         Task::Commit { backup, record, members } => {
             commit::commit(opened, &lock_to_write()?, &backup, &record, &members, access.mode == Mode::ReadWrite)?;
+        }
+        Task::NoteDrill { backup, result } => {
+            let _lock = lock_to_write()?;
+            drills::note(opened, backup, result)?;
         }
         Task::Restore { backup, members } => {
             let _lock = lock_to_read()?;

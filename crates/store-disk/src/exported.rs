@@ -39,16 +39,21 @@ pub fn write(directory: &Path, snapshot: &Snapshot) -> Result<usize> {
     let mut count = 0;
     writeln!(out, "{}", json!({"format": FORMAT, "revision": snapshot.revision()}))?;
     for object in snapshot.all() {
-        let key = json!({"kind": object.key.kind, "namespace": &*object.key.namespace, "name": &*object.key.name});
-        let key = key.to_string();
-        out.write_all(key.trim_end_matches('}').as_bytes())?;
-        out.write_all(OBJECT.as_bytes())?;
-        out.write_all(&object.json.bytes())?;
-        out.write_all(b"}\n")?;
+        write_object(&mut out, &object.key, &object.json.bytes())?;
         count += 1;
     }
     out.into_inner()?.sync_all()?;
     Ok(count)
+}
+
+pub fn write_object(out: &mut impl Write, key: &Key, json: &[u8]) -> Result<()> {
+    let key = json!({"kind": key.kind, "namespace": &*key.namespace, "name": &*key.name});
+    let key = key.to_string();
+    out.write_all(key.trim_end_matches('}').as_bytes())?;
+    out.write_all(OBJECT.as_bytes())?;
+    out.write_all(json)?;
+    out.write_all(b"}\n")?;
+    Ok(())
 }
 
 /// Makes a store of the objects that a backup has left in the data directory, if there are any.

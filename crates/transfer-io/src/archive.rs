@@ -35,6 +35,9 @@ pub fn prepare(server: &Arc<dyn Server>, request: ArchiveRequest) -> Result<Prep
         let moment = Moment { time: stead_io::clock::now(), objects: server.snapshot(), paused: Duration::ZERO };
         Archive { moment, manifest: Manifest::new(false, Vec::new()), places: BTreeMap::new() }
     };
+    let pods = moment.objects.list(stead_control::names::POD, "").map(|pod| pod.value());
+    let loaded_images = crate::repository::loaded_images(&**server, pods);
+    let manifest = Manifest { time: Some(moment.time), loaded_images, ..manifest };
     let directory = workspace.directory();
     let objects = write_record(server.data_dir(), &directory, &moment.objects, &manifest)?;
     server.copy_settings(&directory)?;

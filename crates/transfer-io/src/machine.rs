@@ -108,18 +108,21 @@ impl<'a> Machine<'a> {
             Order::Install { node, name } => self.restorer.install(&node, &name)?,
             Order::CheckRefill(order) => refill::check(&order, host(server, &order.node)?, &server.snapshot())?,
             Order::Refill { refill, workspace } => self.restorer.refill(&refill, workspace.as_deref())?,
-            Order::Measure { node } => return measure(server, &node).map(Answer::Sizes),
+            Order::FetchSnapshot { holder, snapshot, node, directory } => {
+                self.restorer.copy(&host(server, &holder)?.volume_path(&snapshot)?, &node, &directory)?;
+            }
+            Order::Measure { node, of_snapshots } => return measure(server, &node, of_snapshots).map(Answer::Sizes),
         }
         Ok(Answer::Done)
     }
 }
 
 /// The bytes that each directory of a node takes.
-fn measure(server: &dyn Server, node: &str) -> Result<BTreeMap<String, u64>> {
+fn measure(server: &dyn Server, node: &str, of_snapshots: bool) -> Result<BTreeMap<String, u64>> {
     let host = host(server, node)?;
     let mut sizes = BTreeMap::new();
     for name in stead_host::workspace::volume_names(server.data_dir(), node)? {
-        if !name.starts_with("snapcontent-")
+        if name.starts_with("snapcontent-") == of_snapshots
             && let Ok(path) = host.volume_path(&name).and_then(std::fs::canonicalize)
             && let Ok(usage) = stead_file_tree::usage::usage_of_directory(&path)
         {

@@ -36,11 +36,20 @@ pub fn check(refill: &Refill, host: &Host, objects: &Snapshot) -> Result<()> {
         claim["uid"] == *refill.claim_uid && stead_node::node_of_directory(volume).as_ref() == Some(&refill.node);
     ensure!(is_same && !stead_node::is_being_reclaimed(volume), "its volume was moved or deleted meanwhile");
     require_plain_directory(volume)?;
-    for pod in objects.list(POD, claim["namespace"].as_str().unwrap_or_default()) {
+    // The node mounts no volume that is being restored, so the pods that wait for it are no obstacle.
+    let pods = objects.list(POD, claim["namespace"].as_str().unwrap_or_default());
+    for pod in pods.filter(|pod| !directory::is_being_restored(volume) || pod.field("status.phase") != Some("Pending"))
+    {
         let has_ended = matches!(pod.value()["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
         let named = stead_kinds::pod::references(&pod.view());
         let uses_it = named.iter().any(|(kind, name)| *kind == CLAIM && claim["name"] == **name);
-        ensure!(has_ended || !uses_it, "pod {} uses it; scale its workload to 0 first", pod.key.name);
+        ensure!(
+            has_ended || !uses_it,
+            "pod {} uses it; `stead restore pvc/{} -n {}` stops and starts its pods",
+            pod.key.name,
+            claim["name"].as_str().unwrap_or_default(),
+            pod.key.namespace
+        );
     }
     if let Some(identity) = host.identity(&refill.volume)? {
         let is_own = identity.uid.is_empty() || identity.uid == volume.meta.uid;

@@ -1,5 +1,6 @@
 //! Runs tasks in repositories for jobs, and fills new volumes from backups.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -10,7 +11,7 @@ use stead_api::Object;
 use stead_backup_format::staging::write_record;
 use stead_backup_restic::{Access, Kind, Member, RECORD, Run, Task};
 use stead_control::facts;
-use stead_control::names::REPOSITORY;
+use stead_control::names::{POD, REPOSITORY};
 use stead_control::stored_backup::SOURCE_PREFIX;
 use stead_host::Host;
 use stead_host::workspace::{Workspace, node_names};
@@ -30,6 +31,8 @@ use crate::Server;
 /// The files in the record of a set's backup.
 const SET_BACKUP_FILE: &str = "setbackup.json";
 const CONFIGURATION_FILE: &str = "configuration.json";
+const OBJECTS_FILE: &str = "objects.json";
+const IMAGES_FILE: &str = "images.json";
 
 /// Runs a task, and gives its error the kind that jobs act on.
 pub(crate) fn run<T: DeserializeOwned>(access: &Access, task: &Task, watcher: Watcher) -> Result<T> {
@@ -61,6 +64,7 @@ pub(crate) fn perform(server: &dyn Server, access: &Access, task: job::Task, wat
             return run(access, &Task::Check { part, parts }, watcher).map(Answer::Checked);
         }
         job::Task::AwaitPruning => Task::AwaitPruning,
+        job::Task::NoteDrill { backup, result } => Task::NoteDrill { backup, result },
         job::Task::TryLock => Task::TryLock,
         job::Task::Prune { forgotten } => Task::Prune { forgotten, patience: PRUNE_LOCK_TIMEOUT },
     };
@@ -73,15 +77,24 @@ fn stage_record(server: &dyn Server, to: &Path, record: Record) -> Result<usize>
     match record {
         Record::Cluster { objects, mut manifest } => {
             manifest.own_nodes = node_names(server.data_dir());
+            manifest.loaded_images = loaded_images(server, objects.list(POD, "").map(|pod| pod.value()));
             server.copy_settings(to)?;
             write_record(server.data_dir(), to, &objects, &manifest)
         }
         Record::Set(record) => {
             fs::write(to.join(SET_BACKUP_FILE), record.backup.to_bytes())?;
             stead_io::files::write_private(&to.join(CONFIGURATION_FILE), &record.configuration.to_bytes())?;
+            stead_io::files::write_private(&to.join(OBJECTS_FILE), &serde_json::to_vec(&record.objects)?)?;
+            let images = loaded_images(server, record.objects.into_iter().map(|(_, object)| object));
+            fs::write(to.join(IMAGES_FILE), serde_json::to_vec(&images)?)?;
             Ok(1)
         }
     }
+}
+
+pub(crate) fn loaded_images(server: &dyn Server, pods: impl Iterator<Item = Value>) -> BTreeSet<String> {
+    let is_loaded = |image: &str| server.hosts().values().any(|host| host.image_store().has_loaded(image));
+    stead_planner::application::loaded_images(pods, &is_loaded)
 }
 
 fn read_set_record(server: &dyn Server, access: &Access, backup: String, watcher: Watcher) -> Result<Answer> {
@@ -89,13 +102,22 @@ fn read_set_record(server: &dyn Server, access: &Access, backup: String, watcher
     let path = workspace.directory().join(RECORD);
     let members = vec![Member { name: RECORD.into(), path: path.clone(), stamps: None }];
     run::<()>(access, &Task::Restore { backup, members }, watcher)?;
-    let configuration = match fs::read(path.join(CONFIGURATION_FILE)) {
-        // The first backups had no configuration.
-        Err(error) if error.kind() == ErrorKind::NotFound => Value::Null,
-        read => serde_json::from_slice(&read?)?,
+    set_record_in(&path).map(Answer::SetRecord)
+}
+
+/// Reads the directory into which a record was restored.
+pub fn set_record_in(record: &Path) -> Result<SetRecord> {
+    // The backups of earlier releases lack all files but the first.
+    let read = |file: &str| match fs::read(record.join(file)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(b"[]".to_vec()),
+        read => read,
     };
-    let backup = serde_json::from_slice(&fs::read(path.join(SET_BACKUP_FILE))?)?;
-    Ok(Answer::SetRecord(SetRecord { backup, configuration }))
+    Ok(SetRecord {
+        backup: serde_json::from_slice(&fs::read(record.join(SET_BACKUP_FILE))?)?,
+        configuration: serde_json::from_slice(&read(CONFIGURATION_FILE)?)?,
+        objects: serde_json::from_slice(&read(OBJECTS_FILE)?)?,
+        loaded_images: serde_json::from_slice(&read(IMAGES_FILE)?)?,
+    })
 }
 
 /// The repository and the backup that a new volume is still to be filled from.

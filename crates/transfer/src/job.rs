@@ -9,6 +9,7 @@ use std::task::{Poll, Waker};
 
 use jiff::Timestamp;
 use stead_api::Request;
+use stead_kinds::stead::drill::DrillPhase;
 use stead_store::Snapshot;
 
 use crate::context::Context;
@@ -79,6 +80,10 @@ pub enum Task {
     },
     ReadSetRecord {
         backup: String,
+    },
+    NoteDrill {
+        backup: String,
+        result: DrillPhase,
     },
     /// Removes these backups and unused data.
     Prune {

@@ -11,6 +11,7 @@ pub mod manifest;
 pub mod moment;
 pub mod protocol;
 pub mod repository;
+pub mod saved;
 pub mod subject;
 
 pub use job::Job;

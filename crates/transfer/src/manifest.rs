@@ -1,5 +1,6 @@
 //! `backup.json`, the first member of an archive: the volumes that the archive has, and those that it leaves out.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -22,12 +23,18 @@ pub struct Manifest {
     /// Whether the backup was made with `--volumes`.
     pub has_volumes: bool,
     pub volumes: Vec<Volume>,
+    /// The moment of an archive. Earlier releases have not recorded it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time: Option<jiff::Timestamp>,
     /// In a repository: the nodes of the machine whose settings the backup has.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own_nodes: Vec<String>,
     /// A line for each set whose snapshot hooks have failed. Its volumes are in the backup nevertheless.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hook_failures: Vec<String>,
+    /// The images of its pods that were loaded from files. The backup has only their names.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub loaded_images: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -75,7 +82,7 @@ pub enum Gap {
 
 impl Manifest {
     pub fn new(has_volumes: bool, volumes: Vec<Volume>) -> Manifest {
-        Manifest { format: FORMAT, has_volumes, volumes, own_nodes: Vec::new(), hook_failures: Vec::new() }
+        Manifest { format: FORMAT, has_volumes, volumes, ..Manifest::default() }
     }
 
     pub fn find(&self, name: &str) -> Option<&Volume> {
@@ -111,7 +118,7 @@ impl Volume {
 
     /// The node that its data was on, if the backup has that.
     pub fn home(&self) -> Option<&str> {
-        node_of(self.member.as_ref()?).or(self.node.as_deref())
+        self.node.as_deref().or(node_of(self.member.as_ref()?))
     }
 }
 

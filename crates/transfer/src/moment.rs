@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use stead_api::{Key, Object};
 use stead_control::names::{CLAIM, NODE, POD, SNAPSHOT_CONTENT, VOLUME};
 use stead_json::Value;
-use stead_kinds::persistentvolume::directory::{hindrance, is_made};
+use stead_kinds::persistentvolume::directory::{hindrance_to_pods, is_made};
 use stead_store::Snapshot;
 
 use crate::context::{Context, Pending, Session, join, order_all};
@@ -171,7 +171,7 @@ impl Directory {
             is_made: is_made(object),
             is_being_reclaimed: stead_node::is_being_reclaimed(object),
             has_claim: object.key.kind == VOLUME && stead_control::facts::matching::claim_uid(object).is_some(),
-            is_closed_to_pods: hindrance(object).is_some(),
+            is_closed_to_pods: hindrance_to_pods(object).is_some(),
         }
     }
 }

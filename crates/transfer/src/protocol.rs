@@ -70,6 +70,13 @@ pub enum Order {
     },
     /// Reads members of a backup into directories that have no place yet, and puts static volumes back.
     Fetch(Fetch),
+    /// The same for a snapshot that a node of this machine holds. An earlier release refuses this order.
+    FetchSnapshot {
+        holder: String,
+        snapshot: String,
+        node: String,
+        directory: String,
+    },
     /// Gives a fetched directory its place.
     Install {
         node: String,
@@ -84,6 +91,9 @@ pub enum Order {
     /// Answers with the bytes that each volume takes.
     Measure {
         node: String,
+        /// The snapshots, in place of the volumes.
+        #[serde(default)]
+        of_snapshots: bool,
     },
 }
 
@@ -180,12 +190,18 @@ pub fn unexpected() -> Failure {
 }
 
 /// What a repository keeps of a SetBackup besides its volumes.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct SetRecord {
     /// Its spec and status.
     pub backup: Value,
     /// The data for each entry of `status.configuration`. It is apart, because a SetRestore shows all of the rest.
     pub configuration: Value,
+    /// All objects of the application, each with its kind. Earlier releases have saved none.
+    #[serde(default)]
+    pub objects: Vec<(String, Value)>,
+    /// As in a [`Manifest`]. The server adds them when it writes the record.
+    #[serde(default)]
+    pub loaded_images: BTreeSet<String>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]

@@ -13,6 +13,7 @@ use stead_file_tree::copy::{Copies, Stamps};
 use stead_host::workspace::Workspace;
 use stead_io::channel::Channel;
 use stead_json::Value;
+use stead_kinds::persistentvolume::directory::{BEING_RESTORED, is_being_restored};
 use stead_node::volume_store::name_of;
 use stead_store::Snapshot;
 use stead_transfer::FailureKind;
@@ -97,8 +98,11 @@ impl<'a> Staging<'a> {
 
     fn why_closed(&self, volume: &Volume) -> Option<String> {
         // Nobody would open an orphan, and it is the data of no claim.
-        self.objects.find(VOLUME, "", &volume.name)?;
+        let object = self.objects.find(VOLUME, "", &volume.name)?;
         let host = self.server.hosts().get(volume.home()?)?;
+        if is_being_restored(object) {
+            return Some(format!("{} {BEING_RESTORED}", volume.of));
+        }
         Some(host.require_open(&host.volume_path(&volume.name).ok()?).err()?.to_string())
     }
 

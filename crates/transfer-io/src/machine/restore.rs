@@ -1,8 +1,12 @@
 //! A machine's part in `stead restore`. What it has fetched and not installed is removed when the session ends.
 
+use std::path::Path;
+
 use anyhow::Result;
 use stead_backup_format::static_volumes::StaticVolumes;
 use stead_backup_restic::{Member, Task};
+use stead_file_tree::copy::Copies;
+use stead_host::CopyPause;
 use stead_host::workspace::Workspace;
 use stead_io::channel::Channel;
 use stead_transfer::manifest::Manifest;
@@ -41,6 +45,18 @@ impl<'a> Restorer<'a> {
         let task = Task::Restore { backup: order.backup, members };
         repository::run::<()>(&order.access, &task, &mut |progress| self.channel.report(progress))?;
         places.finish()
+    }
+
+    pub fn copy(&mut self, snapshot: &Path, node: &str, directory: &str) -> Result<()> {
+        host(self.server, node)?.volume_path(directory)?;
+        let mut copies = Copies::default();
+        copies.add(snapshot, &self.workspace()?.beside_volume(node, directory)?.join(directory))?;
+        copies.catch_up()?;
+        CopyPause::begin([], &copies.sources())?.settle(&mut copies)?;
+        // If it was deleted meanwhile, files may be missing.
+        snapshot.metadata()?;
+        copies.finish()?;
+        Ok(())
     }
 
     pub fn install(&mut self, node: &str, name: &str) -> Result<()> {

@@ -76,7 +76,7 @@ fn for_backup(machine: &mut Machine, order: BackupOrder) -> Result<Value> {
         BackupOrder::Install { node, name } => Order::Install { node, name },
         BackupOrder::CheckRefill(order) => Order::CheckRefill(order),
         BackupOrder::Refill { refill, workspace } => Order::Refill { refill, workspace },
-        BackupOrder::Measure { node } => Order::Measure { node },
+        BackupOrder::Measure { node } => Order::Measure { node, of_snapshots: false },
     };
     untagged(machine.perform(order)?)
 }

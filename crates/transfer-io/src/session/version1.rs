@@ -144,7 +144,9 @@ impl Translator {
             Order::Install { node, name } => (BackupOrder::Install { node, name }, done),
             Order::CheckRefill(refill) => (BackupOrder::CheckRefill(refill), done),
             Order::Refill { refill, workspace } => (BackupOrder::Refill { refill, workspace }, done),
-            Order::Measure { node } => (BackupOrder::Measure { node }, |frame| frame.outcome().map(Answer::Sizes)),
+            Order::Measure { node, of_snapshots: false } => {
+                (BackupOrder::Measure { node }, |frame| frame.outcome().map(Answer::Sizes))
+            }
             _ => bail!(TOO_OLD),
         };
         self.write(&Purpose::Backup, &order, decode)

@@ -14,6 +14,7 @@ use stead_control::names::{NODE, VOLUME};
 use stead_json::json;
 use stead_kinds::machine::has_joined;
 use stead_kinds::persistentvolume::directory::LAST_BACKUP;
+use stead_kinds::persistentvolume::is_reserved_for;
 use stead_store::Snapshot;
 
 use super::expiry::expire;
@@ -86,6 +87,7 @@ async fn attempt(
         members.extend(volume.member.clone());
         backup.bytes += volume.bytes;
         backup.has_files.insert(volume.name.clone(), volume.files > 0);
+        backup.claims.extend(lasting_claim(&moment.objects, volume));
         if is_missed(&moment.objects, volume) {
             missed.push(volume.of.clone());
         }
@@ -141,6 +143,17 @@ async fn copy_between_hooks(
     let hooks = Hooks::begin(context).await;
     let moment = copier.take().await?;
     Ok((moment, hooks.end().await))
+}
+
+/// The name and the creation of the claim whose data this is, unless that is ephemeral.
+fn lasting_claim(objects: &Snapshot, volume: &Volume) -> Option<(String, jiff::Timestamp)> {
+    volume.member.as_ref()?;
+    let object = objects.find(VOLUME, "", &volume.name)?;
+    let claim = objects.get(&stead_control::facts::volume::claim_of(object)?)?;
+    if !is_reserved_for(object, claim) || claim.meta.controller().is_some_and(|owner| owner.kind == "Pod") {
+        return None;
+    }
+    Some((stead_planner::claims::name_of(&claim.key), claim.meta.creation_timestamp?))
 }
 
 fn is_missed(objects: &Snapshot, volume: &Volume) -> bool {

@@ -76,8 +76,8 @@ async fn back_up(subject: &Subject<'_>, repository: BackupRepository, access: &A
     let outcome = made.as_ref().map_err(Clone::clone).and_then(|made| made.require_complete());
     let mut status =
         patch!(RepositoryStatus { last_schedule_time: begin, backup_error: message_of(&outcome), progress: None });
-    if outcome.is_ok() {
-        status.extend(patch!(RepositoryStatus { last_successful_time: begin }));
+    if let (Ok(()), Ok(made)) = (&outcome, &made) {
+        status.extend(patch!(RepositoryStatus { last_successful_time: Some(whole_seconds(made.backup.time)) }));
     }
     subject.report(outcome.as_ref().err(), status).await?;
     subject.while_wanted(|_| true, expiry::expire(context, access, &made?.backup)).await
@@ -132,7 +132,7 @@ fn update_set_backups(subject: &Subject, before: &Snapshot, opened: Opened) -> R
         }
         let is_successor = |other: &Backup| {
             other.namespace == *object.key.namespace
-                && other.set == spec.stateful_set
+                && other.set == spec.subject()
                 && Some(other.time) > object.meta.creation_timestamp
         };
         let expires_elsewhere = access.mode == Mode::AppendOnly && object.meta.annotation(SCHEDULE).is_some();
@@ -144,6 +144,12 @@ fn update_set_backups(subject: &Subject, before: &Snapshot, opened: Opened) -> R
             }
             None => Some("the repository no longer has it".into()),
         };
+        // Restored objects may be older than the last drill.
+        let result = by_id.get(id).and_then(|backup| backup.drill);
+        if result.is_some() && result != status.drill_result && status.drill_result == status.stored_drill_result {
+            let status = patch!(BackupStatus { drill_result: result, stored_drill_result: result });
+            subject.context.write_and_forget(status_patch(object, status.into()));
+        }
         if status.repository_error != error {
             let status = patch!(BackupStatus { repository_error: error });
             subject.context.write_and_forget(status_patch(object, status.into()));

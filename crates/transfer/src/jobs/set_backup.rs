@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use stead_api::Object;
 use stead_control::facts::backup::schedule_of;
-use stead_control::names::{CLAIM, SNAPSHOT_CONTENT};
+use stead_control::names::{CLAIM, CONFIG_MAP, SECRET, SNAPSHOT_CONTENT};
 use stead_control::{configuration, repository};
 use stead_json::Value;
 use stead_kinds::patch;
@@ -14,6 +14,7 @@ use stead_kinds::persistentvolume::exclusions::Exclusions;
 use stead_kinds::stead::job::JobStatus;
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, ConfigurationEntry, LeftOut, SetBackup};
 use stead_kinds::stead::{Phase, Status};
+use stead_planner::application;
 
 use super::expiry;
 use super::opening::{Opened, cluster_identity, open_for};
@@ -31,6 +32,13 @@ pub fn member(claim: &str) -> String {
 
 pub(super) async fn run(subject: &Subject<'_>) -> Result<()> {
     let status = SetBackup::of(&subject.object)?.status;
+    if let Some((backup, result)) = status.id.clone().zip(status.drill_result)
+        && status.stored_drill_result != Some(result)
+    {
+        let access = open_for(subject.context, &subject.object).await?.access;
+        subject.context.in_repository(&access, Task::NoteDrill { backup, result }).await?;
+        return subject.write_status(patch!(BackupStatus { stored_drill_result: Some(result) }).into()).await;
+    }
     if status.phase != Phase::Uploading || status.id.is_some() || status.repository_error.is_some() {
         return Ok(());
     }
@@ -53,11 +61,12 @@ fn schedule(subject: &Subject, own: &BackupSpec) -> Option<Arc<Object>> {
 async fn save(subject: &Subject<'_>) -> Result<(Access, Backup)> {
     let Subject { context, object } = subject;
     let SetBackup { spec, status } = SetBackup::of(object)?;
+    let objects = objects_of_application(subject, &spec);
     let Opened { access, backups } = open_for(context, object).await?;
-    let started = status.start_time.ok_or_else(|| refused("it has no start time"))?;
-    let mut backup = Backup::new(context.unique(), &object.key.name, "", started);
+    let time = status.time().ok_or_else(|| refused("it has no start time"))?;
+    let mut backup = Backup::new(context.unique(), &object.key.name, "", time);
     backup.namespace = object.key.namespace.to_string();
-    backup.set = spec.stateful_set.clone();
+    backup.set = spec.subject().into();
     backup.cluster = cluster_identity(context).await?;
     if let Some(schedule) = schedule(subject, &spec) {
         let objects = context.objects();
@@ -77,9 +86,27 @@ async fn save(subject: &Subject<'_>) -> Result<(Access, Backup)> {
     backup.bytes = upload(subject, &status, &access, &backup, excluded).await?;
     let members: Vec<String> = status.volumes.iter().map(|volume| member(&volume.claim)).collect();
     backup.volumes = members.len() as u64;
-    let record = Record::Set(SetRecord { backup: saved, configuration: read_configuration(subject, &status)? });
+    backup.claims = Backup::of_set(&backup.namespace, &status).claims;
+    let record = Record::Set(SetRecord {
+        backup: saved,
+        objects,
+        loaded_images: Default::default(),
+        configuration: read_configuration(subject, &status)?,
+    });
     context.in_repository(&access, Task::Commit { backup: Box::new(backup.clone()), members, record }).await?;
     Ok((access, backup))
+}
+
+/// The author may know the key of the repository, so only one who may read the namespace's Secrets gets them saved.
+fn objects_of_application(subject: &Subject, spec: &BackupSpec) -> Vec<(String, Value)> {
+    let snapshot = subject.context.objects();
+    let namespace = &subject.object.key.namespace;
+    let Some(target) = application::of_backup(spec, namespace) else { return Vec::new() };
+    let may_read_all = [SECRET, CONFIG_MAP].iter().all(|kind| configuration::may_copy(&subject.object, kind));
+    let kinds = snapshot.kinds().filter(|kind| may_read_all || stead_planner::claims::KINDS.contains(kind));
+    let all = application::in_namespace(&snapshot, namespace, kinds);
+    let chosen = application::objects_of(&all, &target, &|key| Some(snapshot.get(key)?.value()));
+    chosen.into_iter().map(|(key, object)| (key.kind.to_owned(), object)).collect()
 }
 
 /// The spec and the status as they are stored, without the progress of this job.
