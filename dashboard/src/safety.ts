@@ -10,6 +10,7 @@ export interface Verdict {
   outcome: "Lost" | "Depends" | "Waits" | "FromCopy" | "Whole";
   asOf?: string;
   why: string;
+  command?: string;
 }
 
 export interface Fill {

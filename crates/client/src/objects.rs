@@ -26,12 +26,32 @@ impl Client<'_> {
         self.list(&format!("{}?labelSelector={selector}", collection(kind, "v1", "")))
     }
 
+    /// The objects of a namespace, or with "" of all. There are none of a kind that is not served.
+    pub fn objects_in(self, kind: &str, namespace: &str) -> Result<Vec<Value>> {
+        Ok(unless("NotFound", self.list(&collection(kind, "v1", namespace)))?.unwrap_or_default())
+    }
+
+    /// Gives an object the status of `like`, whether or not its kind has a subresource for that.
+    pub fn replace_status(self, key: &Key, like: &Value) -> anyhow::Result<()> {
+        let whole = path_of(key, version_of(like)?);
+        let part = format!("{whole}/status");
+        let path = if self.find(&part)?.is_some() { part } else { whole };
+        for _ in 0..CONFLICTS_MAX {
+            let mut object = self.get(&path)?;
+            object["status"] = like["status"].clone();
+            if unless("Conflict", self.replace(&path, &object))?.is_some() {
+                return Ok(());
+            }
+        }
+        bail!("somebody else changes it all the time")
+    }
+
     /// Returns whether the object was missing.
     pub fn create_object(self, kind: &str, object: &Value, manager: &str) -> anyhow::Result<bool> {
         Ok(self.post_object(kind, object, &format!("fieldManager={manager}"))?.is_some())
     }
 
-    /// Creates an object with its status and generation. A server of an earlier release drops them.
+    /// Creates an object with its status, generation and field managers. A server of an earlier release drops them.
     pub fn restore_object(self, kind: &str, object: &Value, manager: &str) -> anyhow::Result<Option<Value>> {
         self.post_object(kind, object, &format!("fieldManager={manager}&restored=true"))
     }

@@ -1,11 +1,10 @@
 //! Volumes that do not arrive where a program expects them, although its pod runs.
 
-use std::path::Path;
-
 use stead_api::Object;
 use stead_control::facts::list;
 use stead_control::names::{CONFIG_MAP, SECRET};
 use stead_json::Value;
+use stead_safety::mounts::{StrayDirectory, stray_directory};
 
 use crate::{Advice, Cluster, advice, containers, joined, note_unless, text};
 
@@ -27,27 +26,13 @@ pub fn unused_template(cluster: &Cluster, set: &Object, value: &Value) -> Option
 
 /// Checks the variables by which programs are told their data directory.
 pub fn data_beside_claim(_: &Cluster, _: &Object, value: &Value) -> Option<Advice> {
-    let templates = list(&value["spec"]["volumeClaimTemplates"]);
-    for container in list(&value["spec"]["template"]["spec"]["containers"]) {
-        let mounts = list(&container["volumeMounts"]);
-        let is_claim = |mount: &&Value| templates.iter().any(|one| one["metadata"]["name"] == mount["name"]);
-        let Some(place) = mounts.iter().find(is_claim).map(|mount| text(&mount["mountPath"])) else { continue };
-        for variable in list(&container["env"]) {
-            let name = text(&variable["name"]);
-            let path = text(&variable["value"]);
-            let is_data = ["PGDATA", "DATA_DIR", "DATADIR"].iter().any(|end| name.ends_with(end));
-            let is_mounted = mounts.iter().any(|mount| Path::new(path).starts_with(text(&mount["mountPath"])));
-            if is_data && path.starts_with('/') && !path.contains('$') && !is_mounted {
-                let advice = advice!(
-                    "sets {name} to {path}, which is on no volume, so what is written there is lost with the container",
-                    "copy the data out of the pods, then choose a directory below {place}"
-                );
-                // Another program may keep only caches there.
-                return note_unless(name == "PGDATA", advice);
-            }
-        }
-    }
-    None
+    let stray = stray_directory(value)?;
+    let StrayDirectory { variable, path, mount } = stray;
+    let advice = advice!(
+        "sets {variable} to {path}, which is on no volume, so what is written there is lost with the container",
+        "copy the data out of the pods, then choose a directory below {mount}"
+    );
+    note_unless(stray.is_certain(), advice)
 }
 
 pub fn unused_claim(_: &Cluster, _: &Object, value: &Value) -> Option<Advice> {

@@ -2,21 +2,33 @@
 //!
 //! It goes by the objects and resolves no name, so it misses a DNS alias of one of the machines.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use stead_api::Object;
 use stead_control::facts::list;
 use stead_control::names::{NODE, POD, REPOSITORY, SERVICE};
+use stead_kinds::stead::repository::BackupRepository;
+use stead_planner::point::Place;
 use stead_store::Snapshot;
 use stead_transfer::jobs::opening::access_to;
 use stead_transfer::repository::access::Location;
 
-/// The names of their BackupRepositories.
-pub type NearBuckets<'a> = BTreeSet<&'a str>;
+/// The BackupRepositories that open, by their names.
+pub type Places<'a> = BTreeMap<&'a str, Place>;
 
-pub fn near(objects: &Snapshot) -> NearBuckets<'_> {
-    objects.list(REPOSITORY, "").filter(|one| is_within_cluster(objects, one)).map(|one| &*one.key.name).collect()
+/// A bucket that is reached through this cluster may be a tunnel, and may be on the volume's own disk.
+pub fn places(objects: &Snapshot) -> Places<'_> {
+    let mut places = Places::new();
+    for object in objects.list(REPOSITORY, "") {
+        if let Ok(BackupRepository { spec, status }) = BackupRepository::of(object)
+            && status.open_error.is_none()
+        {
+            let is_elsewhere = spec.url.starts_with("s3:") && !is_within_cluster(objects, object);
+            places.insert(&object.key.name, if is_elsewhere { Place::Bucket } else { Place::Unknown });
+        }
+    }
+    places
 }
 
 fn is_within_cluster(objects: &Snapshot, repository: &Object) -> bool {

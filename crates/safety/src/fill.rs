@@ -30,6 +30,9 @@ pub struct Fill {
     pub capacity_bytes: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub full_at: Option<Timestamp>,
+    /// Whether all claims of its pod are empty, although the pod has written files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_bypassed: bool,
 }
 
 impl Fill {

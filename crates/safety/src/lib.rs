@@ -1,11 +1,13 @@
 //! The rules that say what the data of a set or a claim survives, how full it is, and what its owner can do next.
 //!
-//! Guarantees: a backup counts only if it is complete, can be restored now, and is younger than its claim. What the
+//! Guarantees: the answer for a loss is the plan of `stead_planner` for it, which a restore would carry out. What the
 //! objects do not show, such as the disk behind a directory of backups, is [`Outcome::Depends`] and never a yes.
 
 mod buckets;
-mod copies;
 pub mod fill;
+pub mod mounts;
+mod points;
+mod promises;
 pub mod protection;
 mod steps;
 mod subjects;
@@ -70,6 +72,9 @@ pub struct Verdict {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub as_of: Option<Timestamp>,
     pub why: String,
+    /// The command that carries the plan out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,23 +1,34 @@
-//! The SetBackups that `stead protect` and the dashboard create.
+//! The schedules and backups that `stead protect` and the dashboard create.
 
 use stead_json::{Value, json};
 use stead_kinds::stead::KeepRules;
 use stead_kinds::stead::drill::DrillSpec;
+use stead_kinds::stead::repository::ClusterBackups;
 use stead_kinds::stead::set_backup::{BackupSpec, DeletionPolicy};
+use stead_planner::target::{SET, Target};
+
+pub fn of_cluster() -> ClusterBackups {
+    let rules = KeepRules { keep_daily: Some(7), keep_weekly: Some(4), ..KeepRules::default() };
+    ClusterBackups { schedule: "0 2 * * *".into(), rules }
+}
 
 pub struct Protection<'a> {
-    pub namespace: &'a str,
-    pub set: &'a str,
+    pub target: Target,
     pub repository: Option<&'a str>,
 }
 
 impl Protection<'_> {
     pub fn name(&self) -> String {
-        format!("{}-{}", self.set, self.repository.unwrap_or("local"))
+        let name = format!("{}-{}", self.target.name, self.repository.unwrap_or("local"));
+        if self.target.kind == SET { name } else { format!("{}-{name}", self.target.kind) }
+    }
+
+    pub fn has_drills(&self) -> bool {
+        self.target.kind == SET
     }
 
     pub fn collection(&self) -> String {
-        format!("/apis/stead.local/v1/namespaces/{}/setbackups", self.namespace)
+        format!("/apis/stead.local/v1/namespaces/{}/setbackups", self.target.namespace)
     }
 
     /// One backup, taken now.
@@ -42,19 +53,24 @@ impl Protection<'_> {
             spec.schedule = Some("0 3 * * *".into());
             spec.rules.keep = Some(3);
         }
-        spec.object(json!({"namespace": self.namespace, "name": self.name()}))
+        spec.object(json!({"namespace": self.target.namespace, "name": self.name()}))
     }
 
     fn taken_now(&self, drill: Option<DrillSpec>) -> Value {
-        self.spec(drill).object(json!({"namespace": self.namespace, "generateName": format!("{}-", self.name())}))
+        self.spec(drill)
+            .object(json!({"namespace": self.target.namespace, "generateName": format!("{}-", self.name())}))
     }
 
     fn spec(&self, drill: Option<DrillSpec>) -> BackupSpec {
+        let repository = self.repository.map(str::to_owned);
+        if self.target.kind != SET {
+            return BackupSpec { application: Some(self.target.to_string()), repository, ..BackupSpec::default() };
+        }
         BackupSpec {
-            repository: self.repository.map(str::to_owned),
+            repository,
             when_namespace_deleted: self.repository.is_none().then_some(DeletionPolicy::Retain),
             drill,
-            ..BackupSpec::of_set(self.set)
+            ..BackupSpec::of_set(&self.target.name)
         }
     }
 }

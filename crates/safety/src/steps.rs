@@ -3,18 +3,20 @@
 use serde::{Deserialize, Serialize};
 use stead_api::{Object, Quantity};
 use stead_control::facts::backup::DRILL_REQUEST;
-use stead_control::names::REPOSITORY;
+use stead_control::names::{REPOSITORY, SET_BACKUP};
 use stead_json::{Value, json};
 use stead_kinds::patch;
 use stead_kinds::persistentvolume::directory::is_excluded_from_backup;
 use stead_kinds::persistentvolume::moves::FOLLOW_POD;
+use stead_kinds::stead::Phase;
 use stead_kinds::stead::condition::HEALTHY;
-use stead_kinds::stead::repository::{BackupRepository, ClusterBackups, Mode, RepositorySpec};
-use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
-use stead_kinds::stead::{KeepRules, Phase};
+use stead_kinds::stead::repository::{Mode, RepositorySpec};
+use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, SetBackup};
+use stead_planner::point::Place;
+use stead_planner::target::{self, Target};
 use stead_store::Snapshot;
 
-use crate::copies::Place;
+use crate::buckets::Places;
 use crate::fill::{self, Fill, GROW_UP_TO};
 use crate::protection::Protection;
 use crate::verdicts::{Facts, Storage};
@@ -73,19 +75,12 @@ pub fn of_claim(claim: &Object, facts: &Facts, fill: Option<&Fill>) -> Vec<Step>
 }
 
 /// The best repository that a namespace may write to.
-fn repository_for<'a>(objects: &'a Snapshot, namespace: &str) -> Option<&'a str> {
-    let mut first = None;
-    for object in objects.list(REPOSITORY, "") {
-        let Ok(repository) = BackupRepository::of(object) else { continue };
-        let BackupRepository { spec, status } = &repository;
-        if status.open_error.is_none() && spec.access != Mode::ReadOnly && spec.is_for(namespace) {
-            if Place::of(&repository) == Place::Bucket {
-                return Some(&object.key.name);
-            }
-            first.get_or_insert(&*object.key.name);
-        }
-    }
-    first
+fn repository_for<'a>(objects: &Snapshot, places: &Places<'a>, namespace: &str) -> Option<&'a str> {
+    let is_usable = |name: &&str| {
+        let spec = objects.find(REPOSITORY, "", name).and_then(|object| RepositorySpec::of(object).ok());
+        spec.is_some_and(|spec| spec.access != Mode::ReadOnly && spec.is_for(namespace))
+    };
+    places.keys().copied().filter(is_usable).min_by_key(|name| places[name] != Place::Bucket)
 }
 
 fn has_copy_against(subject: &Subject, hazard: Hazard) -> bool {
@@ -97,12 +92,19 @@ fn advice(subject: &Subject, effect: &str, command: String) -> Step {
 }
 
 fn add_repository(subject: &Subject) -> Step {
-    let effect = "Copies on another machine or site need a BackupRepository that opens.";
-    advice(subject, effect, "kubectl explain backuprepository.spec".into())
+    let effect = "Names a bucket for backups, against the loss of a machine or the site.";
+    advice(subject, effect, "stead repository add offsite s3://BUCKET/PATH".into())
 }
 
-/// A claim outside of a StatefulSet is backed up with the whole cluster.
-pub fn of_lone_claim(objects: &Snapshot, subject: &Subject, claim: &Object, facts: &Facts) -> Vec<Step> {
+/// A claim outside of a StatefulSet is backed up with its workload, or with the whole cluster.
+pub fn of_lone_claim(
+    objects: &Snapshot,
+    places: &Places,
+    subject: &Subject,
+    claim: &Object,
+    facts: &Facts,
+    application: &Target,
+) -> Vec<Step> {
     if facts.storage == Storage::Foreign || is_excluded_from_backup(claim) {
         return Vec::new();
     }
@@ -113,8 +115,17 @@ pub fn of_lone_claim(objects: &Snapshot, subject: &Subject, claim: &Object, fact
         let effect = "The next backup of the cluster that succeeds will have this claim.";
         return Vec::from_iter((!has_copy).then(|| advice(subject, effect, command)));
     }
+    if has_wider_schedule(objects, application) {
+        return Vec::new();
+    }
+    if ![target::SET, target::CLAIM].contains(&application.kind.as_str())
+        && facts.storage != Storage::Fixed
+        && let Some(repository) = repository_for(objects, places, &subject.namespace)
+    {
+        return vec![protect(&Protection { target: application.clone(), repository: Some(repository) })];
+    }
     // A repository for some namespaces may be a tenant's, who must not get the keys of the cluster.
-    if let Some(repository) = repository_for(objects, "") {
+    if let Some(repository) = repository_for(objects, places, "") {
         return vec![back_up_cluster(subject, repository)];
     }
     let mut all = Vec::new();
@@ -125,16 +136,23 @@ pub fn of_lone_claim(objects: &Snapshot, subject: &Subject, claim: &Object, fact
     all
 }
 
+/// Whether a schedule with `spec.application` covers it.
+fn has_wider_schedule(objects: &Snapshot, application: &Target) -> bool {
+    let namespace = &application.namespace;
+    let specs = objects.list(SET_BACKUP, namespace).filter_map(|one| BackupSpec::of(one).ok());
+    let mut scopes = specs.filter_map(|spec| Target::parse(&spec.schedule.and(spec.application)?, namespace));
+    scopes.any(|scope| scope.contains(application))
+}
+
 fn back_up_cluster(claim: &Subject, repository: &str) -> Step {
-    let rules = KeepRules { keep_daily: Some(7), keep_weekly: Some(4), ..KeepRules::default() };
-    let cluster_backups = Some(ClusterBackups { schedule: "0 2 * * *".into(), rules });
+    let cluster_backups = Some(crate::protection::of_cluster());
     let body = Value::from_iter([("spec", patch!(RepositorySpec { cluster_backups }))]);
     let url = format!("/apis/stead.local/v1/backuprepositories/{repository}");
     Step {
         verb: "Protect".into(),
         subject: claim.name.clone(),
         effect: format!("Backs the whole cluster up to {repository} each night, with all claims, Secrets and keys."),
-        command: format!("kubectl patch backuprepository {repository} --type merge -p '{body}'"),
+        command: format!("stead protect cluster --to {repository}"),
         writes: vec![Write { method: "PATCH".into(), url, body }],
     }
 }
@@ -154,15 +172,17 @@ fn snapshot(claim: &Subject) -> Step {
     }
 }
 
-pub fn of_set(objects: &Snapshot, set: &Subject, backups: &[&Object]) -> Vec<Step> {
-    let repository = repository_for(objects, &set.namespace);
+pub fn of_set(objects: &Snapshot, places: &Places, set: &Subject, backups: &[&Object]) -> Vec<Step> {
+    let repository = repository_for(objects, places, &set.namespace);
     let schedule = backups.iter().find(|object| {
         let Ok(SetBackup { spec, .. }) = SetBackup::of(object) else { return false };
         spec.schedule.is_some() && (spec.repository.is_some() || repository.is_none())
     });
     let mut all = Vec::new();
+    let target = Target::new(target::SET, &set.namespace, &set.name);
     match schedule {
-        None => all.push(protect(&Protection { namespace: &set.namespace, set: &set.name, repository })),
+        None if has_wider_schedule(objects, &target) => {}
+        None => all.push(protect(&Protection { target, repository })),
         Some(schedule) => all.extend(follow_up(set, schedule, backups)),
     }
     if repository.is_none() && !has_copy_against(set, Hazard::LostSite) {
@@ -176,14 +196,16 @@ fn creation(protection: &Protection, body: Value) -> Write {
 }
 
 fn protect(protection: &Protection) -> Step {
-    let Protection { namespace, set, repository } = protection;
+    let Protection { target, repository } = protection;
+    let name = &target.name;
+    let proof = if protection.has_drills() { ", and proves a restore each week" } else { "" };
     let when = repository.map_or("each night on its own disks".into(), |name| format!("each hour to {name}"));
     let flag = repository.map(|name| format!(" --to {name}")).unwrap_or_default();
     Step {
         verb: "Protect".into(),
-        subject: (*set).into(),
-        effect: format!("Backs {set} up now and {when}, and proves a restore each week."),
-        command: format!("stead protect sts/{set} -n {namespace}{flag}"),
+        subject: name.clone(),
+        effect: format!("Backs {name} up now and {when}{proof}."),
+        command: format!("stead protect {}{flag}", target.arguments()),
         writes: vec![
             creation(protection, protection.schedule()),
             creation(protection, protection.first_backup(&protection.schedule())),
@@ -195,7 +217,8 @@ fn protect(protection: &Protection) -> Step {
 fn follow_up(set: &Subject, schedule: &Object, backups: &[&Object]) -> Option<Step> {
     let namespace = &set.namespace;
     let SetBackup { spec, status } = SetBackup::of(schedule).ok()?;
-    let protection = Protection { namespace, set: &set.name, repository: spec.repository.as_deref() };
+    let protection =
+        Protection { target: Target::new(target::SET, namespace, &set.name), repository: spec.repository.as_deref() };
     if status.phase == Phase::Suspended || status.conditions.why_not(HEALTHY).is_some() {
         let command = format!("kubectl -n {namespace} describe setbackup {}", schedule.key.name);
         return Some(advice(set, "The schedule takes no backups at present.", command));
@@ -213,10 +236,7 @@ fn follow_up(set: &Subject, schedule: &Object, backups: &[&Object]) -> Option<St
             verb: "Back up".into(),
             subject: set.name.clone(),
             effect: format!("Backs {} up now, without waiting for its schedule.", set.name),
-            command: format!(
-                "echo '{}' | kubectl create -f -",
-                protection.backup().to_string().replace('\'', "\\u0027")
-            ),
+            command: format!("stead backup {}", protection.target.arguments()),
             writes: vec![creation(&protection, protection.backup())],
         });
     }
@@ -233,7 +253,7 @@ fn follow_up(set: &Subject, schedule: &Object, backups: &[&Object]) -> Option<St
         verb: "Drill".into(),
         subject: set.name.clone(),
         effect: "Proves the newest backup by restoring it into a namespace that is then removed.".into(),
-        command: format!("stead backup --drill {namespace}/{name}"),
+        command: format!("stead drill setbackup/{name} -n {namespace}"),
         writes: vec![annotation(format!("{}/{name}", protection.collection()), DRILL_REQUEST, version.as_str()?)],
     })
 }

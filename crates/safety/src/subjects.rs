@@ -5,33 +5,37 @@ use std::collections::BTreeMap;
 use stead_api::{Key, Object};
 use stead_control::facts;
 use stead_control::names::{CLAIM, SET_BACKUP, STATEFUL_SET, VOLUME};
+use stead_json::Value;
 use stead_kinds::persistentvolume::is_reserved_for;
 use stead_kinds::stead::drill::DrillPhase;
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, SetBackup};
+use stead_planner::claims::{KINDS, claims_in, name_of};
+use stead_planner::{application, target};
 use stead_store::Snapshot;
 
-use crate::buckets::NearBuckets;
-use crate::copies::Copies;
+use crate::buckets::Places;
 use crate::fill::Fill;
+use crate::mounts::{StrayDirectory, stray_directory};
 use crate::verdicts::Facts;
-use crate::{Claim, Hazard, Proof, Subject, buckets, steps};
+use crate::{Claim, Hazard, Proof, Subject, buckets, points, promises, steps};
 
 /// The sets and the other claims of a namespace, or with "" of all.
 pub fn assess(objects: &Snapshot, namespace: &str, fill_of: &dyn Fn(&Object) -> Option<Fill>) -> Vec<Subject> {
     let mut namespaces: Vec<&str> = objects.list(CLAIM, namespace).map(|claim| &*claim.key.namespace).collect();
     namespaces.dedup();
-    let near = buckets::near(objects);
-    namespaces.into_iter().flat_map(|namespace| of_namespace(objects, namespace, &near, fill_of)).collect()
+    let places = buckets::places(objects);
+    namespaces.into_iter().flat_map(|namespace| of_namespace(objects, namespace, &places, fill_of)).collect()
 }
 
 fn of_namespace(
     objects: &Snapshot,
     namespace: &str,
-    near: &NearBuckets,
+    places: &Places,
     fill_of: &dyn Fn(&Object) -> Option<Fill>,
 ) -> Vec<Subject> {
-    let copies = Copies::in_namespace(objects, namespace, near);
-    let owners = Owners::in_namespace(objects, namespace);
+    let workloads = application::in_namespace(objects, namespace, KINDS);
+    let claims = claims_in(&workloads);
+    let mut promises = promises::of(objects, &points::in_namespace(objects, namespace, places), &claims);
     let new = |kind: &str, name: &str| Subject {
         kind: kind.into(),
         namespace: namespace.into(),
@@ -46,10 +50,15 @@ fn of_namespace(
     let mut others = Vec::new();
     for claim in objects.list(CLAIM, namespace) {
         let Some(volume) = lasting_volume(objects, claim) else { continue };
-        let set = owners.set_of(&claim.key.name);
-        let owner = set.and_then(|set| objects.find(STATEFUL_SET, namespace, set)).map(|set| set.value());
-        let selector = &owner.unwrap_or_default()["spec"]["template"]["spec"]["nodeSelector"];
-        let facts = Facts::of(objects, claim, volume, selector, copies.of_claim(claim, volume));
+        let name = name_of(&claim.key);
+        let Some(role) = claims.get(&name) else { continue };
+        // A claim that a scale-down has left is not among those that the set's backups copy.
+        let is_left_over = role.is_spare && role.group != name;
+        let set = (role.application.kind == target::SET && !is_left_over).then_some(role.application.name.as_str());
+        let owner = set.map_or(&Value::Null, |set| &workloads[&Key::new(STATEFUL_SET, namespace, set)]);
+        let selector = &owner["spec"]["template"]["spec"]["nodeSelector"];
+        let mut facts = Facts::of(objects, claim, volume, selector, promises.remove(&name).unwrap_or_default());
+        facts.bypass = bypass(owner, fill_of(claim));
         let verdicts = Hazard::ALL.map(|hazard| facts.verdict(hazard)).into();
         let answer =
             Claim { name: claim.key.name.to_string(), nodes: facts.nodes.clone(), verdicts, fill: fill_of(claim) };
@@ -62,7 +71,7 @@ fn of_namespace(
             let verdicts = answer.verdicts.clone();
             let mut subject =
                 Subject { verdicts, claims: vec![answer], steps, ..new("PersistentVolumeClaim", &claim.key.name) };
-            subject.steps.extend(steps::of_lone_claim(objects, &subject, claim, &facts));
+            subject.steps.extend(steps::of_lone_claim(objects, places, &subject, claim, &facts, &role.application));
             others.push(subject);
         }
     }
@@ -73,19 +82,19 @@ fn of_namespace(
         }
     }
     for set in sets.values_mut() {
-        sum_up(objects, set, &backups.remove(&set.name).unwrap_or_default());
+        sum_up(objects, places, set, &backups.remove(&set.name).unwrap_or_default());
     }
     sets.into_values().chain(others).collect()
 }
 
-fn sum_up(objects: &Snapshot, set: &mut Subject, backups: &[&Object]) {
+fn sum_up(objects: &Snapshot, places: &Places, set: &mut Subject, backups: &[&Object]) {
     for index in 0..Hazard::ALL.len() {
         let of_claims = set.claims.iter().map(|claim| &claim.verdicts[index]);
         set.verdicts.extend(of_claims.min_by_key(|verdict| (verdict.outcome, verdict.as_of)).cloned());
     }
     set.proof = proof(backups);
     set.drill_failure = backups.iter().rev().find_map(|backup| failure_since(backup, set.proof.as_ref()));
-    let first = steps::of_set(objects, set, backups);
+    let first = steps::of_set(objects, places, set, backups);
     set.steps.splice(..0, first);
 }
 
@@ -129,44 +138,9 @@ fn proof(backups: &[&Object]) -> Option<Proof> {
     Some(Proof { time: newest.last_proven_restore_time?, restore_seconds })
 }
 
-/// The sets, by the claims that their backups copy. A claim that a scale-down has left is not among them.
-#[derive(Default)]
-struct Owners<'a> {
-    by_claim: BTreeMap<String, &'a str>,
-    /// By the name of a template's claims without the ordinal.
-    by_prefix: BTreeMap<String, &'a Object>,
-}
-
-impl<'a> Owners<'a> {
-    fn in_namespace(objects: &'a Snapshot, namespace: &str) -> Owners<'a> {
-        let mut owners = Owners::default();
-        for set in objects.list(STATEFUL_SET, namespace) {
-            let spec = &set.value()["spec"];
-            for template in facts::list(&spec["volumeClaimTemplates"]) {
-                let name = template["metadata"]["name"].as_str().unwrap_or_default();
-                owners.by_prefix.insert(format!("{name}-{}", set.key.name), set);
-            }
-            // With reserved ordinals, the pods tell what the count does not.
-            let pods = objects.owned(&set.meta.uid).map(|pod| pod.value());
-            for pod in pods.chain([spec["template"].clone()]) {
-                for volume in facts::list(&pod["spec"]["volumes"]) {
-                    let claim = volume["persistentVolumeClaim"]["claimName"].as_str();
-                    owners.by_claim.extend(claim.map(|claim| (claim.to_owned(), &*set.key.name)));
-                }
-            }
-        }
-        owners
+fn bypass(set: &Value, fill: Option<Fill>) -> Option<String> {
+    if let Some(stray) = stray_directory(set).filter(StrayDirectory::is_certain) {
+        return Some(format!("{} is on no volume", stray.variable));
     }
-
-    fn set_of(&self, claim: &str) -> Option<&'a str> {
-        if let Some(set) = self.by_claim.get(claim) {
-            return Some(set);
-        }
-        let (prefix, ordinal) = claim.rsplit_once('-')?;
-        let set = *self.by_prefix.get(prefix)?;
-        let spec = &set.value()["spec"];
-        let first = spec["ordinals"]["start"].as_u64().unwrap_or(0);
-        let ordinals = first..first + spec["replicas"].as_u64()?;
-        ordinals.contains(&ordinal.parse::<u64>().ok()?).then_some(&*set.key.name)
-    }
+    fill?.is_bypassed.then(|| "the claim is empty, and its pod writes elsewhere".into())
 }

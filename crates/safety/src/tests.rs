@@ -110,7 +110,7 @@ fn the_steps_lead_to_a_proven_backup() {
     change(world, SET_BACKUP, "db-own", schedule);
     assert_eq!(set(world).steps[0].verb, "Back up");
     back_up(world, "first", 100, Some("own"));
-    assert_eq!(set(world).steps[0].command, "stead backup --drill default/first");
+    assert_eq!(set(world).steps[0].command, "stead drill setbackup/first -n default");
     let passed = json!({"lastProvenRestoreTime": at(200), "drill": {"phase": "Passed", "restoreSeconds": 7}});
     change(world, SET_BACKUP, "first", json!({"status": passed}));
     assert_eq!(set(world).proof.unwrap().restore_seconds, Some(7));
@@ -118,6 +118,8 @@ fn the_steps_lead_to_a_proven_backup() {
     change(world, SET_BACKUP, "db-own", json!({"status": {"drillError": "no", "drill": {"startTime": at(300)}}}));
     assert_eq!(set(world).drill_failure.unwrap(), "no");
     change(world, SET_BACKUP, "db-own", json!({"status": {"drill": {"backup": "first"}}}));
+    assert_eq!(outcomes(world)[2..], [FromCopy; 3], "the error of a schedule may be that of an earlier backup");
+    change(world, SET_BACKUP, "first", json!({"status": {"drillResult": "Failed"}}));
     assert_eq!(outcomes(world)[2..], [Depends; 3]);
 }
 
@@ -265,4 +267,14 @@ fn a_bucket_within_the_cluster_is_no_promise() {
         change(world, REPOSITORY, "bucket", json!({"spec": {"url": url}}));
         assert_eq!(outcomes(world)[2..4], [outcome; 2], "{url}");
     }
+}
+
+#[test]
+fn nothing_is_promised_of_a_claim_that_its_pod_passes_by() {
+    let world = &mut world();
+    let bypassed = assess(world.store.snapshot(), "", &|_| Some(Fill { is_bypassed: true, ..fill(0, 100) }));
+    assert_eq!(bypassed[0].verdicts[0].outcome, Depends);
+    let main = json!({"name": "c", "env": [{"name": "PGDATA", "value": "/a"}], "volumeMounts": [{"name": "data", "mountPath": "/b"}]});
+    change(world, STATEFUL_SET, "db", json!({"spec": {"template": {"spec": {"containers": [main]}}}}));
+    assert_eq!(set(world).verdicts[0].why, "PGDATA is on no volume");
 }

@@ -10,7 +10,6 @@ use stead_kinds::persistentvolume::replicas::Replicas;
 use stead_kinds::persistentvolume::{SHARED_FROM, directory, disks, moves};
 use stead_store::Snapshot;
 
-use crate::copies::{DataCopy, Place};
 use crate::{Hazard, Outcome, Verdict};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -33,12 +32,14 @@ pub struct Facts {
     is_retained: bool,
     is_out_of_reach: bool,
     pub has_other_node: bool,
-    copies: Vec<DataCopy>,
+    promises: Vec<Verdict>,
+    /// Why the data may be somewhere else than on the claim.
+    pub bypass: Option<String>,
 }
 
 impl Facts {
     /// `selector` is the `nodeSelector` of the claim's set.
-    pub fn of(objects: &Snapshot, claim: &Object, volume: &Object, selector: &Value, copies: Vec<DataCopy>) -> Facts {
+    pub fn of(objects: &Snapshot, claim: &Object, volume: &Object, selector: &Value, promises: Vec<Verdict>) -> Facts {
         let spec = &volume.value()["spec"];
         let term = &spec["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchExpressions"][0];
         let host = term["values"][0].as_str().filter(|_| term["key"] == "kubernetes.io/hostname");
@@ -57,8 +58,10 @@ impl Facts {
         };
         let is_down = |name: &String| objects.find(NODE, "", name).is_none_or(|node| !is_node_ready(&node.view()));
         let is_gone = Record::of(volume).is_some_and(|record| record.identity.state == State::Gone);
-        let is_out_of_reach =
-            is_gone || directory::error(volume).is_some() || !nodes.is_empty() && nodes.iter().all(is_down);
+        let is_out_of_reach = is_gone
+            || directory::is_being_restored(volume)
+            || directory::error(volume).is_some()
+            || !nodes.is_empty() && nodes.iter().all(is_down);
         let is_selected = |node: &Object| {
             selector.as_object().into_iter().flatten().all(|(key, value)| node.meta.label(key) == value.as_str())
                 && disks::disk_of(&volume.key.name).is_none_or(|disk| disks::of_node(node).contains_key(disk))
@@ -77,12 +80,24 @@ impl Facts {
             is_retained: spec["persistentVolumeReclaimPolicy"] == "Retain",
             is_out_of_reach,
             has_other_node,
-            copies,
+            promises,
+            bypass: None,
         }
     }
 
     pub fn verdict(&self, hazard: Hazard) -> Verdict {
-        let plain = |outcome: Outcome, why: &str| Verdict { hazard, outcome, as_of: None, why: why.into() };
+        let verdict = self.of_volume(hazard);
+        match &self.bypass {
+            Some(why) if verdict.outcome > Outcome::Depends => {
+                Verdict { outcome: Outcome::Depends, why: why.clone(), ..verdict }
+            }
+            _ => verdict,
+        }
+    }
+
+    fn of_volume(&self, hazard: Hazard) -> Verdict {
+        let plain =
+            |outcome: Outcome, why: &str| Verdict { hazard, outcome, as_of: None, why: why.into(), command: None };
         match (hazard, self.storage) {
             (Hazard::Restart | Hazard::Drain, _) if self.is_out_of_reach => {
                 plain(Outcome::Depends, "the volume is missing or out of reach now")
@@ -96,35 +111,19 @@ impl Facts {
             (Hazard::Drain, Storage::Degraded) => plain(Outcome::Waits, "the second replica is not in sync"),
             (Hazard::Drain, Storage::Foreign) => plain(Outcome::Depends, "another node has to reach the storage"),
             (Hazard::Drain, _) => plain(Outcome::Waits, "the volume stays on its node"),
-            _ => self.by_copy(hazard).unwrap_or_else(|| match (hazard, self.storage) {
-                (Hazard::Delete, _) if self.is_retained => {
-                    plain(Outcome::Depends, "the volume outlives its claim, but deleted files have no copy")
+            _ => self.promises.iter().find(|promise| promise.hazard == hazard).cloned().unwrap_or_else(|| {
+                match (hazard, self.storage) {
+                    (Hazard::Delete, _) if self.is_retained => {
+                        plain(Outcome::Depends, "the volume outlives its claim, but deleted files have no copy")
+                    }
+                    (Hazard::Delete, _) => plain(Outcome::Lost, "no backup or snapshot is known"),
+                    (_, Storage::Foreign) => plain(Outcome::Depends, "the storage system has to survive"),
+                    (Hazard::LostMachine, Storage::Degraded) => {
+                        plain(Outcome::Lost, "the second replica is not in sync")
+                    }
+                    _ => plain(Outcome::Lost, "no backup in a repository is known"),
                 }
-                (Hazard::Delete, _) => plain(Outcome::Lost, "no backup or snapshot is known"),
-                (_, Storage::Foreign) => plain(Outcome::Depends, "the storage system has to survive"),
-                (Hazard::LostMachine, Storage::Degraded) => plain(Outcome::Lost, "the second replica is not in sync"),
-                _ => plain(Outcome::Lost, "no backup in a repository is known"),
             }),
         }
-    }
-
-    /// An older copy that is certain to be left goes before a newer one that may be.
-    fn by_copy(&self, hazard: Hazard) -> Option<Verdict> {
-        let judge = |copy: &DataCopy| {
-            let verdict = |outcome: Outcome, condition: &str| {
-                let outcome = if copy.doubt.is_some() { Outcome::Depends } else { outcome };
-                let condition = copy.doubt.unwrap_or(condition);
-                Some(Verdict { hazard, outcome, as_of: Some(copy.time), why: format!("{}{condition}", copy.name) })
-            };
-            match (hazard, copy.place) {
-                (Hazard::Delete, Place::Namespace) => verdict(Outcome::Depends, ", unless the namespace is deleted"),
-                (Hazard::Delete, _) => verdict(Outcome::FromCopy, ""),
-                (Hazard::LostSite, Place::Bucket) => verdict(Outcome::FromCopy, ", given a bucket outside this site"),
-                (_, Place::Bucket) => verdict(Outcome::FromCopy, " in a bucket"),
-                (_, Place::Unknown) => verdict(Outcome::Depends, ", if its repository is elsewhere"),
-                (_, Place::Namespace | Place::Disk) => None,
-            }
-        };
-        self.copies.iter().filter_map(judge).max_by_key(|verdict| (verdict.outcome, verdict.as_of))
     }
 }

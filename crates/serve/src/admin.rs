@@ -112,6 +112,7 @@ fn status(server: &Server) -> Status {
         pid: rootless::visible_pid(),
         memory_megabytes: resident_megabytes(),
         runs_drills: true,
+        restores_in_place: true,
         containers_since: containers_since(server),
         backups: schedules::all(&head.store.snapshot, server.admin.data_dir.get()),
         retained_backups: schedules::retained(&head.store.snapshot),

@@ -121,7 +121,7 @@ function Answer({ subject, backups }: { subject: Subject; backups: Item[] }) {
         {isSet && <Badge state={proofOf(subject)} />}
       </div>
       <ul class="verdicts">
-        {subject.verdicts.map(({ hazard, outcome, asOf, why }) => (
+        {subject.verdicts.map(({ hazard, outcome, asOf, why, command }) => (
           <li class={`ordinal edge-${OUTCOMES[outcome][1]}`}>
             <div>{HAZARDS[hazard]}</div>
             <strong class={OUTCOMES[outcome][1]}>
@@ -129,6 +129,11 @@ function Answer({ subject, backups }: { subject: Subject; backups: Item[] }) {
               {asOf && `, loses ${age(asOf)}`}
             </strong>
             <small class="quiet">{why}</small>
+            {command && (
+              <small>
+                <code>{command}</code>
+              </small>
+            )}
           </li>
         ))}
       </ul>

@@ -122,12 +122,12 @@ function Backups({ namespace }: { namespace: string }) {
               <div class="bar">
                 <a href={linkTo(STEAD, "setbackups", backup.metadata)}>{backup.metadata.name}</a>
                 <Badge state={[phase, phase === "Ready" ? "good" : phase === "Failed" ? "bad" : "none"]} />
-                {phase === "Ready" && <Actions actions={[restore(backup)]} />}
+                {phase === "Ready" && backup.spec.statefulSet && <Actions actions={[restore(backup)]} />}
               </div>
               <span class="quiet">
                 {message ??
                   backup.spec.schedule ??
-                  `${size ?? ""} of ${backup.spec.statefulSet}, ${age(backup.metadata.creationTimestamp)} ago`}
+                  `${size ?? ""} of ${backup.spec.application ?? backup.spec.statefulSet}, ${age(backup.metadata.creationTimestamp)} ago`}
               </span>
             </>
           );

@@ -24,6 +24,7 @@ pub struct Status {
     pub pid: u32,
     pub memory_megabytes: u64,
     pub runs_drills: bool,
+    pub restores_in_place: bool,
     /// For each node of this machine, a second before which none of its running containers has started.
     pub containers_since: BTreeMap<String, i64>,
     pub backups: Vec<Schedule>,

@@ -52,6 +52,30 @@ impl Host {
         usage_of_directory(&self.paths.container(key).join("upper")).unwrap_or_default()
     }
 
+    /// Whether a container has written a file into its own layer, outside of the places for passing files.
+    pub fn has_written_files(&self, key: &ContainerRef) -> bool {
+        let upper = self.paths.container(key).join("upper");
+        let passing = ["tmp", "run", "etc", "var/tmp", "var/run", "var/log", "var/cache"].map(|name| upper.join(name));
+        let mut left = vec![upper];
+        while let Some(directory) = left.pop() {
+            for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+                match entry.metadata() {
+                    Ok(meta) if meta.is_dir() && !passing.contains(&entry.path()) => left.push(entry.path()),
+                    // Mount points are empty, and shells keep their history in hidden files.
+                    Ok(meta)
+                        if meta.is_file()
+                            && meta.len() > 0
+                            && !entry.file_name().to_string_lossy().starts_with('.') =>
+                    {
+                        return true;
+                    }
+                    _ => {}
+                }
+            }
+        }
+        false
+    }
+
     /// What the log of an attempt takes of the node's disk, with its rotated files.
     pub fn usage_of_log(&self, key: &ContainerRef) -> DiskUsage {
         let mut usage = DiskUsage::default();

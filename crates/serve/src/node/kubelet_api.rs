@@ -99,7 +99,8 @@ pub(crate) fn fills(server: &Server, node: &str) -> Option<Reading> {
     }
     for volume in machine.volumes().values().flatten() {
         if let Some(claim) = &volume.claim {
-            reading.claims.insert(format!("{}/{}", claim.namespace, claim.name), volume.space.fill());
+            let fill = stead_safety::fill::Fill { is_bypassed: volume.is_bypassed, ..volume.space.fill() };
+            reading.claims.insert(format!("{}/{}", claim.namespace, claim.name), fill);
         }
     }
     Some(reading)

@@ -1,6 +1,7 @@
 //! Measures the volumes of a node's pods, for `kubelet_volume_stats_*` and the summary.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{DirEntry, read_dir};
 use std::path::Path;
 
 use jiff::Timestamp;
@@ -15,6 +16,9 @@ use stead_json::{Value, json};
 use stead_kinds::persistentvolume::{is_reserved_for, replicas};
 use stead_safety::fill::Fill;
 use stead_store::Snapshot;
+
+/// Those that ext4 reserves, and the directories of `subPath`.
+const EMPTY_INODES_MAX: u64 = 16;
 
 /// A file system, and what is used of it by everybody or by one directory.
 #[derive(Clone, Copy, Default)]
@@ -54,7 +58,7 @@ impl Space {
             used_bytes: self.used.bytes,
             available_bytes: self.available,
             capacity_bytes: self.capacity,
-            full_at: None,
+            ..Fill::default()
         }
     }
 
@@ -85,6 +89,9 @@ pub struct VolumeUse {
     /// Whether it is part of the pod's ephemeral storage.
     pub is_ephemeral: bool,
     pub space: Space,
+    /// Whether all claims of the pod are empty, although it has written files.
+    pub is_bypassed: bool,
+    is_empty: bool,
 }
 
 /// By the uid of the pod.
@@ -142,10 +149,28 @@ pub fn measure(snapshot: &Snapshot, host: &Host, node: &str) -> Volumes {
                 claim,
                 is_ephemeral,
                 space,
+                is_bypassed: false,
+                is_empty: space.used.inodes <= EMPTY_INODES_MAX && has_no_files(path),
             });
         }
     }
+    for container in host.running_containers() {
+        let Some(volumes) = found.get_mut(&*container.pod) else { continue };
+        let claims = Vec::from_iter(volumes.iter().filter(|volume| volume.claim.is_some()));
+        if !claims.is_empty() && claims.iter().all(|claim| claim.is_empty) && host.has_written_files(&container) {
+            volumes.iter_mut().for_each(|volume| volume.is_bypassed = true);
+        }
+    }
     found
+}
+
+/// Whether it has at most empty directories.
+fn has_no_files(volume: &Path) -> bool {
+    let is_empty = |entry: DirEntry| {
+        entry.file_type().is_ok_and(|kind| kind.is_dir())
+            && read_dir(entry.path()).is_ok_and(|mut inner| inner.next().is_none())
+    };
+    read_dir(volume).is_ok_and(|entries| entries.flatten().all(is_empty))
 }
 
 /// Whether a volume shares the file system of its node's other volumes.

@@ -1,0 +1,68 @@
+//! The restore points that the objects of a cluster show. A restore also lists the repositories, and may find more.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use stead_api::Object;
+use stead_control::facts::volume::volume_name;
+use stead_control::names::{CLAIM, REPOSITORY, SET_BACKUP, SNAPSHOT, VOLUME};
+use stead_kinds::persistentvolume::directory::LAST_BACKUP;
+use stead_kinds::persistentvolume::exclusions::Exclusions;
+use stead_kinds::stead::repository::BackupRepository;
+use stead_kinds::stead::set_backup::SetBackup;
+use stead_planner::claims::name_of;
+use stead_planner::point::{Extent, Form, Place, Point};
+use stead_store::Snapshot;
+
+use crate::buckets::Places;
+
+pub fn in_namespace(objects: &Snapshot, namespace: &str, places: &Places) -> Vec<Point> {
+    let backups = objects.list(SET_BACKUP, namespace).filter(|one| !one.meta.is_deleting());
+    let mut points: Vec<Point> = backups.filter_map(|backup| of_set(backup, places)).collect();
+    for snapshot in objects.list(SNAPSHOT, namespace).filter_map(|one| Point::of_snapshot(&one.value())) {
+        match points.iter_mut().find(|known| known.form != Form::Backup && known.id == snapshot.id) {
+            Some(group) => group.held.extend(snapshot.held),
+            None => points.push(snapshot),
+        }
+    }
+    points.extend(of_cluster(objects, namespace, places));
+    points
+}
+
+fn of_set(object: &Object, places: &Places) -> Option<Point> {
+    let backup = SetBackup::of(object).ok()?;
+    let mut point = Point::of_set_backup(&object.key.namespace, &object.key.name, &backup)?;
+    if let Some(repository) = &backup.spec.repository {
+        point.place = *places.get(repository.as_str())?;
+    }
+    Some(point)
+}
+
+/// Each volume records the time of its last backup of the cluster, and each repository that of its schedule's last.
+fn of_cluster(objects: &Snapshot, namespace: &str, places: &Places) -> Vec<Point> {
+    let mut scheduled = Vec::new();
+    let mut are_all_sound = true;
+    for object in objects.list(REPOSITORY, "") {
+        match (places.get(&*object.key.name), BackupRepository::of(object)) {
+            (Some(&place), Ok(BackupRepository { status, .. })) if status.check_error.is_none() => {
+                scheduled.extend(status.last_successful_time.map(|time| Point { time, place, ..Point::default() }));
+            }
+            _ => are_all_sound = false,
+        }
+    }
+    let mut last_ones = BTreeMap::<Timestamp, Point>::new();
+    for claim in objects.list(CLAIM, namespace) {
+        let volume = volume_name(claim).and_then(|name| objects.find(VOLUME, "", &name));
+        let Some(time) = volume.and_then(|volume| volume.meta.annotation(LAST_BACKUP)?.parse().ok()) else { continue };
+        let is_partial = Exclusions::of_claim(claim).is_ok_and(|paths| !paths.is_empty());
+        let last = last_ones.entry(time).or_insert_with(|| Point { time, place: Place::Unwatched, ..Point::default() });
+        for point in scheduled.iter_mut().filter(|point| point.time <= time).chain([last]) {
+            point.held.insert(name_of(&claim.key), if is_partial { Extent::Partial } else { Extent::Whole });
+        }
+    }
+    // The volume does not record the repository, which may be one that fails.
+    if are_all_sound {
+        scheduled.extend(last_ones.into_values());
+    }
+    scheduled
+}

@@ -1,0 +1,87 @@
+//! Plans the restore after each loss, and words each claim's part of the plan as a verdict.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use stead_control::facts::volume::volume_name;
+use stead_control::names::{STATEFUL_SET, VOLUME};
+use stead_kinds::statefulset::options::{LostVolume, Options};
+use stead_planner::claims::{Claim, Claims, key_of};
+use stead_planner::plan::{Source, after, plan};
+use stead_planner::point::{Fate, Loss, Place, Point};
+use stead_planner::target::{SET, Target};
+use stead_store::Snapshot;
+
+use crate::{Hazard, Outcome, Verdict};
+
+/// By claim. Of those for one hazard, the first counts.
+pub type Promises = BTreeMap<String, Vec<Verdict>>;
+
+pub fn of(objects: &Snapshot, points: &[Point], claims: &Claims) -> Promises {
+    let mut applications = BTreeMap::<&Target, Claims>::new();
+    for (name, claim) in claims {
+        applications.entry(&claim.application).or_default().insert(name.clone(), claim.clone());
+    }
+    let mut promises = Promises::new();
+    for (application, claims) in &applications {
+        let nodes: BTreeMap<&str, String> =
+            claims.keys().map(|claim| (claim.as_str(), node_of(objects, claim).unwrap_or_default())).collect();
+        let mut losses = vec![(Loss::Site, None), (Loss::Namespace, None)];
+        losses.extend(BTreeSet::from_iter(nodes.values()).into_iter().map(|node| (Loss::Machine, Some(node))));
+        for (loss, node) in losses {
+            let is_lost = |claim: &str| node.is_none_or(|node| nodes[claim] == *node);
+            // An older point that is certain to be left goes before a newer one that may be.
+            for certainty in [Fate::Survives, Fate::MaySurvive] {
+                let mut left = after(points, loss, certainty);
+                left.retain(|point| claims.keys().any(|claim| point.held.contains_key(claim)));
+                let is_own = |point: &&Point| point.scope == **application;
+                if loss == Loss::Machine && left.iter().any(is_own) && restores_itself(objects, application) {
+                    left.retain(is_own);
+                }
+                for (name, source) in plan(&left, claims, &is_lost).sources {
+                    if is_lost(&name) {
+                        let verdict = verdict(loss, source, &name, &claims[&name]);
+                        promises.entry(name).or_default().push(verdict);
+                    }
+                }
+            }
+        }
+    }
+    promises
+}
+
+fn node_of(objects: &Snapshot, claim: &str) -> Option<String> {
+    let volume = objects.find(VOLUME, "", &volume_name(objects.get(&key_of(claim))?)?)?;
+    stead_transfer::saved::node_of(&volume.value()).map(str::to_owned)
+}
+
+/// Its controller acts before any person can, and reads only the set's own backups.
+fn restores_itself(objects: &Snapshot, application: &Target) -> bool {
+    let set = objects.find(STATEFUL_SET, &application.namespace, &application.name);
+    application.kind == SET
+        && set.is_some_and(|set| Options::of(&set.view()).lost_volume == LostVolume::RestoreFromBackup)
+}
+
+fn verdict(loss: Loss, Source { point, doubt }: Source, name: &str, claim: &Claim) -> Verdict {
+    let condition = match (point.place, loss) {
+        (Place::Unwatched, _) => ", if it is still in its repository and that survives",
+        (Place::Namespace, _) => ", unless the namespace is deleted",
+        (_, Loss::Namespace) => "",
+        (Place::Bucket, Loss::Site) => ", given a bucket outside this site",
+        (Place::Bucket, _) => " in a bucket",
+        _ => ", if its repository is elsewhere",
+    };
+    let target = if claim.is_spare { Target::claim(name) } else { claim.application.clone() };
+    let (hazard, command) = match loss {
+        Loss::Machine => (Hazard::LostMachine, "stead recover".into()),
+        Loss::Site => (Hazard::LostSite, "stead recover --from URL --credentials FILE".into()),
+        Loss::Namespace => (Hazard::Delete, format!("stead restore {}", target.arguments())),
+    };
+    let is_certain = doubt.is_none() && point.place.fate(loss) == Fate::Survives;
+    Verdict {
+        hazard,
+        outcome: if is_certain { Outcome::FromCopy } else { Outcome::Depends },
+        as_of: Some(point.time),
+        why: doubt.map_or_else(|| format!("{point}{condition}"), |doubt| format!("{point}, {doubt}")),
+        command: Some(command),
+    }
+}
