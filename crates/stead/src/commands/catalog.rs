@@ -1,0 +1,247 @@
+//! Finds all restore points of a target: in repositories, in archives and on the cluster's own disks. It only reads;
+//! `stead_planner` chooses among them, and `catalog/assembly.rs` puts its choice together.
+
+pub mod assembly;
+pub mod entry;
+pub mod local;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, anyhow, ensure};
+use jiff::Timestamp;
+use stead_backup_restic::{Access, Backup, Identity, Kind, Run, keep_one_cluster};
+use stead_cli::flags::Restore;
+use stead_planner::claims::{Claims, part_of};
+use stead_planner::point::{Form, Point};
+use stead_planner::target::Target;
+
+use self::entry::{Entry, Holder};
+use super::backup::repository::{self, during};
+
+/// The records of one application, or of the cluster, that are read for one plan.
+const RECORDS_MAX: usize = 100;
+
+#[derive(Clone, Default)]
+pub struct Query {
+    pub target: Target,
+    pub data_dir: PathBuf,
+    pub credentials: Option<PathBuf>,
+    /// The name or the id of the only point that counts.
+    pub backup: Option<String>,
+    pub before: Option<Timestamp>,
+    /// The name or the id of the cluster whose backups count.
+    pub cluster: Option<String>,
+    /// The cluster on this machine. Its backups go before those of others.
+    pub own: Option<Identity>,
+    /// A free path, where records are unpacked.
+    pub scratch: PathBuf,
+}
+
+impl Query {
+    pub fn of(asked: &Restore, target: Target, scratch: &Path) -> Query {
+        let data_dir = asked.cluster.data_dir.clone();
+        Query {
+            own: if target.is_cluster() { None } else { super::backup::identity::of_running(&data_dir).ok() },
+            target,
+            data_dir,
+            credentials: asked.credentials.clone(),
+            backup: asked.backup.clone(),
+            before: None,
+            cluster: asked.of_cluster.clone(),
+            scratch: scratch.into(),
+        }
+    }
+}
+
+#[derive(Default)]
+pub struct Catalog {
+    pub query: Query,
+    /// The newest is first.
+    pub entries: Vec<Entry>,
+    /// Why a place could not be read.
+    pub troubles: Vec<String>,
+    /// If only these places may supply the backup of the whole cluster.
+    pub base_places: Option<BTreeSet<String>>,
+    /// Whose backups these are.
+    pub cluster: Identity,
+    /// The claims that the running cluster has in the target's namespace.
+    pub live: Claims,
+}
+
+impl Catalog {
+    pub fn new(query: Query) -> Catalog {
+        Catalog { query, ..Catalog::default() }
+    }
+
+    /// The catalogue of one repository, ready for a plan.
+    pub fn of_repository(query: Query, url: &str) -> Result<Catalog> {
+        let mut catalog = Catalog::new(query);
+        catalog.add_place(url)?;
+        catalog.choose_cluster().map_err(|why| anyhow!("{url}: {why}"))?;
+        catalog.read_records()?;
+        Ok(catalog)
+    }
+
+    /// Adds a repository, an archive or a directory of archives.
+    pub fn add_place(&mut self, place: &str) -> Result<()> {
+        if Access::is_url(place) {
+            let Query { data_dir, credentials, .. } = &self.query;
+            let (access, backups) = repository::open(data_dir, place, credentials.as_deref(), false)?;
+            self.add(backups.into_iter().map(|backup| Entry::in_repository(&access, backup)));
+        } else {
+            self.add(entry::archives_at(Path::new(place))?);
+        }
+        Ok(())
+    }
+
+    /// Adds these BackupRepositories, and the places to which `stead backup --to` has written from this machine.
+    pub fn add_known_places(&mut self, repositories: &[Access]) {
+        for access in repositories {
+            // The file may have newer keys than the Secret, or those of another repository.
+            if self.query.credentials.is_some() && self.add_place(&access.url).is_ok() {
+                continue;
+            }
+            match during("opening the repository", |watcher| access.open(false, watcher)) {
+                Ok((access, backups)) => self.add(backups.into_iter().map(|one| Entry::in_repository(&access, one))),
+                Err(error) => self.troubles.push(format!("{} cannot be read: {error:#}", access.url)),
+            }
+        }
+        for place in stead_backup_format::schedules::of_archives(&self.query.data_dir) {
+            if place.last_success.is_some()
+                && repositories.iter().all(|access| access.url != place.name)
+                && let Err(error) = self.add_place(&place.name)
+            {
+                self.troubles.push(format!("{} cannot be read: {error:#}", place.name));
+            }
+        }
+    }
+
+    fn add(&mut self, entries: impl IntoIterator<Item = Entry>) {
+        let Query { target, backup, before, .. } = &self.query;
+        let known: BTreeSet<String> = self.entries.iter().filter_map(|one| Some(one.listing()?.id.clone())).collect();
+        for entry in entries {
+            let Point { scope, name, id, time, .. } = &entry.point;
+            if (target.is_cluster() || scope.is_cluster() || scope.namespace == target.namespace)
+                && backup.as_ref().is_none_or(|named| named == name || named == id)
+                && before.is_none_or(|end| *time < end)
+                && !known.contains(id)
+            {
+                self.entries.push(entry);
+            }
+        }
+        self.entries.sort_by_key(|entry| Reverse(entry.point.time));
+    }
+
+    /// Keeps the backups of one cluster and of its ancestors, or fails if the user has to choose.
+    pub fn choose_cluster(&mut self) -> Result<()> {
+        self.attribute()?;
+        let mut backups: Vec<Backup> = self.entries.iter().rev().filter_map(|one| one.listing().cloned()).collect();
+        if backups.iter().any(|backup| !backup.cluster.id.is_empty()) {
+            backups.retain(|backup| !backup.cluster.id.is_empty());
+        }
+        if let Some(name) = self.query.cluster.as_ref().filter(|_| !backups.is_empty()) {
+            let known: BTreeSet<String> = backups.iter().map(|backup| backup.cluster.label()).collect();
+            backups.retain(|backup| backup.cluster.is_called(name));
+            let known = Vec::from_iter(known).join(", ");
+            ensure!(!backups.is_empty(), "it has no such backup of cluster {name}, only of {known}");
+        }
+        keep_one_cluster(&mut backups, self.query.own.as_ref())
+            .map_err(|why| anyhow!("{why}; choose one with --cluster"))?;
+        let namespaces: BTreeSet<&String> = backups.iter().map(|backup| &backup.namespace).collect();
+        if let Some(name) = self.query.backup.as_ref().filter(|_| backups.iter().any(|one| !one.set.is_empty())) {
+            let count = backups.len();
+            ensure!(namespaces.len() == count, "{count} backups have the name {name}; `stead backups` shows their ids");
+        }
+        self.keep_lineage(backups.pop().map(|backup| backup.cluster).or(self.query.own.clone()).unwrap_or_default())
+    }
+
+    pub fn keep_lineage(&mut self, cluster: Identity) -> Result<()> {
+        self.attribute()?;
+        let kept = cluster.lineage(&Vec::from_iter(self.entries.iter().filter_map(Entry::listing)));
+        self.entries.retain(|entry| entry.listing().is_none_or(|backup| kept.contains(&backup.id)));
+        self.cluster = cluster;
+        Ok(())
+    }
+
+    /// Backups of earlier releases name no cluster, but the objects of the newest one of each series do.
+    fn attribute(&mut self) -> Result<()> {
+        let named = self.entries.iter().filter_map(Entry::listing);
+        let by_id: BTreeMap<String, Identity> =
+            named.map(|one| (one.cluster.id.clone(), one.cluster.clone())).collect();
+        let mut by_series = BTreeMap::<String, Identity>::new();
+        for entry in self.entries.iter_mut().filter(|entry| entry.point.scope.is_cluster()) {
+            let Some(backup) = entry.listing().filter(|backup| backup.cluster.id.is_empty()) else { continue };
+            let series = backup.series.clone();
+            if !by_series.contains_key(&series) {
+                read_or_mark(entry, &self.query)?;
+                let writer = entry.writer().map(|writer| by_id.get(&writer.id).cloned().unwrap_or(writer));
+                by_series.extend(writer.map(|writer| (series.clone(), writer)));
+            }
+            if let Holder::Repository { backup, .. } = &mut entry.holder {
+                backup.cluster = by_series.get(&series).cloned().unwrap_or_default();
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the record of each backup, unless a newer one with the same volumes and no failed drill has been read.
+    /// No plan would take such a backup, so the cost follows the changes of an application and not its backups.
+    pub fn read_records(&mut self) -> Result<()> {
+        let target = &self.query.target;
+        let mut counts = BTreeMap::<Target, usize>::new();
+        let mut settled = BTreeSet::new();
+        for entry in &mut self.entries {
+            let scope = entry.point.scope.clone();
+            let count = counts.entry(scope.clone()).or_default();
+            let outline = (scope.clone(), entry.outline(&target.namespace));
+            if *count >= RECORDS_MAX || settled.contains(&outline) {
+                continue;
+            }
+            *count += usize::from(entry.saved.is_none());
+            read_or_mark(entry, &self.query)?;
+            let Identity { id, ancestors, .. } = &self.cluster;
+            let is_stranger = |writer: Identity| !id.is_empty() && writer.id != *id && !ancestors.contains(&writer.id);
+            if matches!(entry.holder, Holder::Archive(_)) && entry.writer().is_some_and(is_stranger) {
+                entry.point.damage = Some("it is of another cluster".into());
+            }
+            let point = &entry.point;
+            let shows_target =
+                !scope.is_wide() || entry.has_objects_of(target) || !part_of(&point.claims, target).is_empty();
+            if point.damage.is_none() && !point.has_failed_drill() && shows_target && !entry.is_local() {
+                settled.insert(outline);
+                if target.is_cluster() && scope.is_cluster() && entry.listing().is_some_and(Backup::is_whole) {
+                    *count = RECORDS_MAX;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// What the planner chooses from.
+    pub fn points(&self) -> Vec<&Point> {
+        let points = self.entries.iter().map(|entry| &entry.point);
+        points.filter(|point| point.form != Form::Undo || self.query.backup.is_some()).collect()
+    }
+
+    pub fn entry_of(&self, point: &Point) -> &Entry {
+        self.entries.iter().find(|entry| std::ptr::eq(&entry.point, point)).expect("plans have the catalogue's points")
+    }
+}
+
+/// An outage is an error, because it must not make a restore take an older backup.
+pub fn read_or_mark(entry: &mut Entry, query: &Query) -> Result<()> {
+    // Whoever names a damaged backup wants what is left of it.
+    if query.backup.is_some() && entry.listing().is_some() {
+        entry.point.damage = None;
+        return entry.read_record(query);
+    }
+    match entry.read_record(query) {
+        Err(error) if entry.listing().is_none() || Kind::of(&error) == Kind::Damaged => {
+            entry.point.damage = Some(format!("{error:#}"));
+            Ok(())
+        }
+        outcome => outcome,
+    }
+}

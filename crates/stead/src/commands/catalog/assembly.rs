@@ -1,0 +1,317 @@
+//! Puts the points of a plan together, so that they read like one backup.
+//!
+//! The newest backup of the whole namespace or cluster is the base. An application whose data is newer than that also
+//! gets its objects of that later moment, because its data may need their image and their password.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, Result};
+use stead_api::Key;
+use stead_backup_format::archive::Contents;
+use stead_backup_format::manifest::{Gap, Manifest, Volume};
+use stead_backup_restic::Member;
+use stead_control::facts::list;
+use stead_control::facts::matching::NEEDS_SOURCE;
+use stead_control::names::{DIRECTORY_PROVISIONER, POD, SERVICE, STATEFUL_SET};
+use stead_json::{Value, json};
+use stead_kinds::defaulting::put;
+use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
+use stead_planner::application::objects_of;
+use stead_planner::claims::{Claims, RESTORED, Restored, key_of};
+use stead_planner::plan::{Plan, Source, claims_of, plan};
+use stead_planner::selection::{Objects, controller, uses_claim};
+use stead_planner::target::Target;
+use stead_transfer::saved::{Saved, is_whole, node_of, overlay, volume_key};
+
+use super::Catalog;
+use super::entry::{Entry, Holder};
+use crate::complain;
+
+pub struct Assembly<'a> {
+    pub catalog: &'a Catalog,
+    pub claims: Claims,
+    pub plan: Plan<'a>,
+    pub base: Option<&'a Entry>,
+    pub contents: Contents,
+    /// The entry of each volume that does not come from the base, by the volume's name.
+    pub origins: BTreeMap<String, &'a Entry>,
+    /// What a restore of the whole cluster cannot bring back, each with what to do about it.
+    pub obstacles: BTreeSet<String>,
+}
+
+impl Catalog {
+    pub fn base(&self) -> Option<&Entry> {
+        let is_allowed =
+            |entry: &&Entry| self.base_places.as_ref().is_none_or(|places| places.contains(&entry.place()));
+        self.entries
+            .iter()
+            .filter(is_allowed)
+            .find(|entry| entry.point.damage.is_none() && entry.has_objects_of(&self.query.target))
+    }
+
+    pub fn require_base(&self, place: &str) -> Result<&Entry> {
+        self.base().with_context(|| {
+            let damage: String = self.remarks(&Plan::default()).iter().map(|why| format!("; {why}")).collect();
+            format!("{place} has no such backup of a whole cluster{damage}; `stead backup --list {place}` shows what --backup can name")
+        })
+    }
+
+    pub fn assemble(&self) -> Assembly<'_> {
+        let points = self.points();
+        let mut claims = claims_of(&points, &self.query.target);
+        for (name, claim) in &mut claims {
+            claim.restored = self.live.get(name).and_then(|live| live.restored).or(claim.restored);
+        }
+        let plan = plan(&points, &claims, &|_| true);
+        let base = self.base();
+        let empty = Saved { objects: Objects::new(), manifest: Manifest::new(true, Vec::new()) };
+        let Saved { objects, manifest } = base.and_then(|base| base.saved.clone()).unwrap_or(empty);
+        let contents = Contents { objects, manifest, ..Contents::default() };
+        let mut assembly = Assembly {
+            catalog: self,
+            claims,
+            plan,
+            base,
+            contents,
+            origins: BTreeMap::new(),
+            obstacles: BTreeSet::new(),
+        };
+        assembly.add_objects();
+        for (claim, source) in assembly.plan.sources.clone() {
+            assembly.add_data(&claim, source);
+        }
+        for claim in assembly.plan.lost.clone() {
+            assembly.leave_out(&claim);
+        }
+        assembly
+    }
+
+    /// What a person has to know of a plan besides its sources.
+    pub fn remarks(&self, plan: &Plan) -> Vec<String> {
+        let mut remarks = Vec::from_iter(plan.passed_over.iter().map(ToString::to_string));
+        for (claim, Source { point, doubt }) in &plan.sources {
+            remarks.extend(doubt.map(|doubt| format!("claim {claim} comes from {point}, {doubt}")));
+        }
+        // Without its record, the planner cannot know whose data such a backup has.
+        let oldest =
+            plan.sources.values().map(|source| source.point.time).min().or(self.base().map(|base| base.point.time));
+        for Entry { point, .. } in
+            self.entries.iter().filter(|one| one.point.held.is_empty() && Some(one.point.time) > oldest)
+        {
+            remarks.extend(point.damage.as_ref().map(|why| format!("{point} is newer, but cannot be read: {why}")));
+        }
+        remarks
+    }
+}
+
+impl<'a> Assembly<'a> {
+    /// Whether the objects become a store as they are. Otherwise they are created through the API.
+    fn is_store(&self) -> bool {
+        self.catalog.query.target.is_cluster() && self.base.is_some()
+    }
+
+    fn is_base(&self, entry: &Entry) -> bool {
+        self.base.is_some_and(|base| std::ptr::eq(base, entry))
+    }
+
+    pub fn comes_from(&self, volume: &str, entry: &Entry) -> bool {
+        self.origins.get(volume).copied().or(self.base).is_some_and(|origin| std::ptr::eq(origin, entry))
+    }
+
+    /// Makes directories on this machine, each from the backup of the volume that it is named with.
+    pub fn read(&self, mut members: Vec<(&String, Member)>) -> Result<()> {
+        for entry in &self.catalog.entries {
+            let own = members.extract_if(.., |(volume, _)| self.comes_from(volume, entry));
+            let own: Vec<Member> = own.map(|(_, member)| member).collect();
+            if !own.is_empty() {
+                entry.holder.read(own)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The entries that each application gets data from, the oldest first.
+    pub fn applications(&self) -> BTreeMap<Target, Vec<&'a Entry>> {
+        let mut all = BTreeMap::<Target, Vec<&Entry>>::new();
+        for (claim, source) in &self.plan.sources {
+            let entries = all.entry(self.claims[claim].application.clone()).or_default();
+            if !entries.iter().any(|entry| std::ptr::eq(&entry.point, source.point)) {
+                entries.push(self.catalog.entry_of(source.point));
+                entries.sort_by_key(|entry| entry.point.time);
+            }
+        }
+        all
+    }
+
+    /// A line for each application that has other data than that of the base.
+    pub fn departures(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (application, entries) in self.applications() {
+            for Entry { point, .. } in entries.into_iter().filter(|entry| !self.is_base(entry)) {
+                lines.push(format!("{} comes from {point}, as it was at {:.0}", application.arguments(), point.time));
+            }
+        }
+        lines
+    }
+
+    pub fn remarks(&self) -> Vec<String> {
+        let mut remarks = self.catalog.remarks(&self.plan);
+        let pods = self.contents.objects.iter().filter(|(key, _)| key.kind == POD).map(|(_, pod)| pod.clone());
+        let loaded = &self.contents.manifest.loaded_images;
+        let images = Vec::from_iter(stead_planner::application::loaded_images(pods, &|image| loaded.contains(image)));
+        if !images.is_empty() && self.catalog.query.own.as_ref().is_none_or(|own| own.id != self.catalog.cluster.id) {
+            remarks.push(format!("no registry and no backup has {}: use `stead image load`", images.join(", ")));
+        }
+        remarks
+    }
+
+    /// For the commands that ask nothing.
+    pub fn announce(&self) {
+        if let Some(Entry { point, .. }) = self.base {
+            complain!("restoring {} ({:.0}) of cluster {}", point.name, point.time, self.catalog.cluster.label());
+        }
+        for line in self.departures().iter().chain(&self.remarks()).chain(&self.obstacles) {
+            complain!("stead: {line}");
+        }
+    }
+
+    fn add_objects(&mut self) {
+        let target = &self.catalog.query.target;
+        let mut layers = Vec::new();
+        for (application, sources) in self.applications() {
+            let shows_it = |entry: &Entry| {
+                let is_shown =
+                    |name: &str| entry.saved.iter().any(|saved| saved.objects.get(&key_of(name)).is_some_and(is_whole));
+                entry.point.claims.iter().any(|(name, claim)| claim.application == application && is_shown(name))
+            };
+            let part = if target.is_wide() { application.clone() } else { target.clone() };
+            // A snapshot has no objects, and a local backup only some.
+            if !sources.iter().any(|entry| shows_it(entry))
+                && let Some(entry) = self.catalog.entries.iter().find(|entry| shows_it(entry)).or_else(|| {
+                    self.catalog.entries.iter().find(|entry| entry.point.scope == application && entry.saved.is_some())
+                })
+            {
+                self.add_layer(entry, &part, false);
+            }
+            layers.extend(sources.into_iter().map(|entry| (entry, part.clone())));
+        }
+        layers.sort_by_key(|(entry, _)| entry.point.time);
+        for (entry, part) in layers {
+            self.add_layer(entry, &part, self.base.is_none_or(|base| base.point.time < entry.point.time));
+        }
+    }
+
+    fn add_layer(&mut self, entry: &Entry, part: &Target, is_newer: bool) {
+        let Some(saved) = entry.saved.as_ref().filter(|_| !self.is_base(entry)) else { return };
+        let scope = &entry.point.scope;
+        let is_all = is_newer && !scope.is_cluster() && self.catalog.query.target.contains(scope);
+        let mut layer = if is_all {
+            saved.objects.clone()
+        } else {
+            objects_of(&saved.objects, part, &|key| saved.objects.get(key).cloned())
+        };
+        self.contents.manifest.loaded_images.extend(saved.manifest.loaded_images.iter().cloned());
+        if !is_newer {
+            // What the base lacks of an application that it has was deleted on purpose.
+            let shows_it = |base: &Entry| base.point.claims.values().any(|claim| claim.application == *part);
+            layer.retain(|key, _| !self.contents.objects.contains_key(key) && !self.base.is_some_and(shows_it));
+        } else if self.is_store() {
+            self.fit_into_store(&mut layer, entry, part);
+        }
+        for (key, object) in &layer {
+            if is_whole(object) || !self.is_store() || self.contents.objects.contains_key(key) {
+                overlay(&mut self.contents.objects, key, object);
+            }
+        }
+    }
+
+    fn fit_into_store(&mut self, layer: &mut Objects, entry: &Entry, part: &Target) {
+        let objects = &mut self.contents.objects;
+        let mut has_other_pods = layer.keys().any(|key| key.kind == POD);
+        for (key, set) in layer.iter_mut().filter(|(key, set)| key.kind == STATEFUL_SET && !is_whole(set)) {
+            let Some(known) = objects.get(key) else { continue };
+            // The claims of further replicas are not in the store, and would start empty.
+            set["spec"]["replicas"] = known["spec"]["replicas"].clone();
+            has_other_pods |= set["spec"]["template"] != known["spec"]["template"];
+        }
+        // A pod of the base would start its older image on the newer data.
+        let claims =
+            Vec::from_iter(entry.point.held.keys().map(|claim| key_of(claim)).filter(|key| layer.contains_key(key)));
+        objects.retain(|key, pod| {
+            let is_user =
+                || claims.iter().any(|claim| claim.namespace == key.namespace && uses_claim(pod, &claim.name));
+            !(has_other_pods && key.kind == POD && controller(pod).is_some() && is_user())
+        });
+        let others = objects.iter().filter(|(key, _)| key.kind == SERVICE && !layer.contains_key(key));
+        let taken: Vec<&Value> = others.flat_map(|(_, service)| allocations(service)).collect();
+        let collides = |key: &Key, service: &mut Value| {
+            key.kind == SERVICE && allocations(service).any(|one| taken.contains(&one))
+        };
+        for (key, _) in layer.extract_if(.., collides) {
+            let way = format!("`stead restore {}` gives it another", part.arguments());
+            self.obstacles.insert(format!("an older Service has the address or port of service {}; {way}", key.name));
+        }
+    }
+
+    fn add_data(&mut self, name: &str, Source { point, .. }: Source<'a>) {
+        let entry = self.catalog.entry_of(point);
+        let is_store = self.is_store();
+        let Some(claim) = self.contents.objects.get_mut(&key_of(name)) else {
+            let application = self.claims[name].application.arguments();
+            self.obstacles.insert(format!(
+                "{point} is of an earlier release, and has more claims: run `stead restore {application}`"
+            ));
+            return;
+        };
+        if !is_store {
+            let restored = Restored { to: point.time, at: stead_io::clock::now() };
+            claim["metadata"]["annotations"][RESTORED] = json!(restored.to_string());
+        }
+        if let Holder::Snapshots(snapshots) = &entry.holder {
+            claim["metadata"]["annotations"][NEEDS_SOURCE] = json!("true");
+            for field in ["volumeName", "selector", "dataSourceRef"] {
+                put(&mut claim["spec"], field, None);
+            }
+            let snapshot = &snapshots.of_claims[name].name;
+            claim["spec"]["dataSource"] =
+                json!({"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": snapshot});
+            return;
+        }
+        let key = volume_key(claim);
+        let Some(saved) = entry.saved.as_ref().and_then(|saved| saved.volume_of(name)) else { return };
+        if self.is_base(entry) && saved.name == *key.name {
+            return;
+        }
+        let home = self.contents.objects.get(&key).and_then(node_of).filter(|_| saved.path.is_none()).or(saved.home());
+        let volume = Volume { name: key.name.to_string(), node: home.map(str::to_owned), ..saved.clone() };
+        self.origins.insert(volume.name.clone(), entry);
+        self.contents.manifest.volumes.retain(|known| known.name != volume.name);
+        self.contents.manifest.volumes.push(volume);
+    }
+
+    fn leave_out(&mut self, name: &str) {
+        let is_store = self.is_store();
+        let Contents { objects, manifest, .. } = &mut self.contents;
+        let Some(claim) = objects.get(&key_of(name)) else { return };
+        let key = volume_key(claim);
+        if manifest.find(&key.name).is_some() || !manifest.has_volumes {
+            return;
+        }
+        let provisioner =
+            objects.get(&key).map(|volume| &volume["metadata"]["annotations"]["pv.kubernetes.io/provisioned-by"]);
+        let is_excluded = claim["metadata"]["annotations"][EXCLUDE_FROM_BACKUP] == "true";
+        if !is_store && !is_excluded && provisioner.is_some_and(|name| name == DIRECTORY_PROVISIONER) {
+            objects.remove(&key_of(name));
+            return;
+        }
+        let mut volume = Volume { name: key.name.to_string(), of: format!("claim {name}"), ..Volume::default() };
+        volume.leave_out(Gap::ByDesign, "no backup has it");
+        manifest.volumes.push(volume);
+    }
+}
+
+/// The addresses and node ports of a Service, which no other may have.
+fn allocations(service: &Value) -> impl Iterator<Item = &Value> {
+    let ports = list(&service["spec"]["ports"]).iter().map(|port| &port["nodePort"]);
+    list(&service["spec"]["clusterIPs"]).iter().chain(ports).filter(|one| !one.is_null() && **one != "None")
+}

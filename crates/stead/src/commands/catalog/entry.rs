@@ -1,0 +1,210 @@
+//! One restore point of the catalogue, and how its objects and its data are read.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail, ensure};
+use stead_backup_format::archive::{ALL_NAMESPACES, Archive, Contents, manifest_of, parse_manifest};
+use stead_backup_format::manifest;
+use stead_backup_restic::{Access, Backup, Identity, Member, RECORD, Run, Task};
+use stead_control::facts::cluster;
+use stead_control::names::{EVENT, NODE};
+use stead_planner::point::Point;
+use stead_planner::target::Target;
+use stead_store_disk::exported;
+use stead_transfer::saved::Saved;
+use stead_transfer_io::repository::set_record_in;
+
+use super::Query;
+use super::local::Snapshots;
+use crate::commands::backup::repository::during;
+
+pub struct Entry {
+    pub point: Point,
+    pub holder: Holder,
+    /// `None` until its record is read.
+    pub saved: Option<Saved>,
+}
+
+#[derive(Clone)]
+pub enum Holder {
+    Repository { access: Box<Access>, backup: Box<Backup> },
+    Archive(PathBuf),
+    Snapshots(Snapshots),
+}
+
+impl Entry {
+    pub fn in_repository(access: &Access, backup: Backup) -> Entry {
+        let point = Point::of_listing(&backup);
+        Entry {
+            point,
+            holder: Holder::Repository { access: access.clone().into(), backup: backup.into() },
+            saved: None,
+        }
+    }
+
+    pub fn listing(&self) -> Option<&Backup> {
+        if let Holder::Repository { backup, .. } = &self.holder { Some(backup) } else { None }
+    }
+
+    pub fn repository(&self) -> Option<&Access> {
+        if let Holder::Repository { access, .. } = &self.holder { Some(access) } else { None }
+    }
+
+    pub fn is_local(&self) -> bool {
+        matches!(self.holder, Holder::Snapshots(_))
+    }
+
+    pub fn place(&self) -> String {
+        match &self.holder {
+            Holder::Repository { access, .. } => access.url.clone(),
+            Holder::Archive(file) => file.display().to_string(),
+            Holder::Snapshots(_) => "the cluster".into(),
+        }
+    }
+
+    /// The cluster that its objects are of.
+    pub fn writer(&self) -> Option<Identity> {
+        self.saved.as_ref()?.objects.get(&cluster::key()).map(stead_transfer::repository::identity::of)
+    }
+
+    /// Whether it is a backup of all of a namespace or of the cluster, with more in it than a new namespace has.
+    pub fn has_objects_of(&self, target: &Target) -> bool {
+        let mut keys = self.saved.iter().flat_map(|saved| saved.objects.keys());
+        let is_default =
+            |key: &stead_api::Key| key.kind == EVENT || ["default", "kube-root-ca.crt"].contains(&&*key.name);
+        target.is_wide()
+            && self.point.scope.contains(target)
+            && keys.any(|key| *key.namespace == *target.namespace && !is_default(key))
+    }
+
+    /// A text that is the same for backups with the same volumes, and that needs no record.
+    pub fn outline(&self, namespace: &str) -> String {
+        match &self.holder {
+            Holder::Repository { backup, .. } if backup.claims.is_empty() => {
+                format!("{:?}", (&backup.series, backup.volumes, backup.is_incomplete, &backup.has_files))
+            }
+            Holder::Repository { backup, .. } => {
+                let claims = Vec::from_iter(backup.claims.iter().filter(|(claim, _)| claim.starts_with(namespace)));
+                format!("{:?}", (claims, backup.is_incomplete))
+            }
+            Holder::Archive(file) => {
+                manifest_of(file).unwrap_or_default().volumes.into_iter().filter_map(|volume| volume.member).collect()
+            }
+            Holder::Snapshots(_) => self.point.id.clone(),
+        }
+    }
+
+    pub fn read_record(&mut self, Query { target, scratch, .. }: &Query) -> Result<()> {
+        if self.saved.is_some() {
+            return Ok(());
+        }
+        let saved = self.read_into(scratch, if target.is_cluster() { ALL_NAMESPACES } else { &target.namespace });
+        if scratch.exists() {
+            stead_io::tree::remove(scratch)?;
+        }
+        self.saved = Some(saved?);
+        Ok(())
+    }
+
+    fn read_into(&mut self, scratch: &Path, namespace: &str) -> Result<Saved> {
+        let mut contents = Contents::default();
+        if let Holder::Archive(file) = &self.holder {
+            let mut archive = Archive::open(file, Some(namespace), None)?;
+            // An early release has written the objects last.
+            if archive.contents.manifest.format == 0 {
+                archive.read_volumes(|_| Ok(None))?;
+            }
+            contents = archive.contents;
+            let Contents { objects, manifest, .. } = &mut contents;
+            let is_own = |node: &stead_json::Value| node["metadata"]["labels"][stead_kinds::machine::JOINED].is_null();
+            let own = objects.iter().filter(|(key, node)| key.kind == NODE && is_own(node)).map(|(key, _)| &*key.name);
+            let homes = manifest.volumes.iter().filter_map(|volume| volume.home());
+            manifest.own_nodes = homes.chain(own).map(str::to_owned).collect();
+            // An archive has the static volumes of its own machine only, and names no node for them.
+            for volume in manifest.volumes.iter_mut().filter(|volume| volume.path.is_some()) {
+                volume.node = manifest.own_nodes.first().cloned();
+            }
+        } else {
+            self.holder.unpack_record(scratch)?;
+            if !self.point.scope.is_cluster() {
+                return Ok(Saved::of_set(&set_record_in(scratch)?, &mut self.point)?);
+            }
+            contents.manifest = parse_manifest(File::open(scratch.join(manifest::FILE))?)?;
+            contents.read_objects(File::open(scratch.join(exported::FILE))?, Some(namespace))?;
+        }
+        let saved = Saved { objects: contents.objects, manifest: contents.manifest };
+        saved.describe(&mut self.point);
+        Ok(saved)
+    }
+}
+
+impl Holder {
+    /// Makes the directory `record`. For a backup of the cluster, it has the objects, the keys and the settings.
+    pub fn unpack_record(&self, record: &Path) -> Result<()> {
+        let Holder::Archive(file) = self else {
+            return self.read(vec![Member { name: RECORD.into(), path: record.into(), stamps: None }]);
+        };
+        fs::create_dir(record)?;
+        during("reading the backup", |_| Archive::open(file, None, Some(record))?.read_volumes(|_| Ok(None)))
+    }
+
+    /// Makes these directories on this machine.
+    pub fn read(&self, members: Vec<Member>) -> Result<()> {
+        during("reading the backup", |watcher| match self {
+            Holder::Repository { access, backup } => {
+                access.run(&Task::Restore { backup: backup.id.clone(), members }, watcher)
+            }
+            Holder::Archive(file) => {
+                let place = |name: &str| Ok(members.iter().find(|one| one.name == name).map(|one| one.path.clone()));
+                Archive::open(file, None, None)?.read_volumes(place)?;
+                for member in &members {
+                    ensure!(member.path.is_dir(), "the archive lacks {}", member.name);
+                }
+                Ok(())
+            }
+            Holder::Snapshots(_) => bail!("only its node can read a snapshot"),
+        })
+    }
+}
+
+/// The file itself, or the archives that `stead backup --to` has written into the directory.
+pub fn archives_at(place: &Path) -> Result<Vec<Entry>> {
+    if !place.is_dir() {
+        return Ok(vec![archive(place).with_context(|| format!("read {}", place.display()))?]);
+    }
+    ensure!(!place.join("keys").is_dir(), "name a repository as local:{}", std::path::absolute(place)?.display());
+    let mut entries = Vec::new();
+    for file in fs::read_dir(place)? {
+        let file = file?.path();
+        if time_in_name(&file).is_some() {
+            entries.push(archive(&file)?);
+        }
+    }
+    Ok(entries)
+}
+
+fn archive(file: &Path) -> Result<Entry> {
+    let recorded = manifest_of(file).ok().and_then(|manifest| manifest.time).or(time_in_name(file));
+    // Only an archive of an earlier release that the user has named has neither.
+    let time = recorded.unwrap_or(file.metadata()?.modified()?.try_into()?);
+    let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let point = Point { id: name.clone(), name, time, ..Point::default() };
+    Ok(Entry { point, holder: Holder::Archive(file.into()), saved: None })
+}
+
+fn time_in_name(archive: &Path) -> Option<jiff::Timestamp> {
+    archive.file_name()?.to_str()?.strip_prefix("stead-")?.strip_suffix(".tar.gz")?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scheduled_archive_is_dated_by_its_name() {
+        let time = time_in_name(Path::new("/copies/stead-20260304T050607Z.tar.gz"));
+        assert_eq!(time.unwrap().to_string(), "2026-03-04T05:06:07Z");
+        assert_eq!(time_in_name(Path::new("stead-before.tar.gz")), None);
+    }
+}
