@@ -8,6 +8,7 @@ use anyhow::Result;
 use crate::complain;
 
 const SHOWN_MAX: usize = 20;
+const ID_DIGITS: usize = 16;
 
 /// Where a command gets the agreement of its user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +30,15 @@ impl Consent {
         }
     }
 
+    /// `--yes --plan ID` agrees to no other plan.
+    pub fn for_plan(yes: bool, agreed: Option<&str>, id: &str) -> Consent {
+        let is_other_plan = agreed.is_some_and(|agreed| agreed != id);
+        if is_other_plan {
+            crate::tell!("This is not the plan that --plan names.");
+        }
+        Consent::of(yes && !is_other_plan)
+    }
+
     /// Only for the commands that scripts have always called without `--yes`.
     pub fn or_given_by_script(self) -> Consent {
         if self == Consent::Unattended { Consent::Given } else { self }
@@ -48,6 +58,23 @@ impl Consent {
         std::io::stdin().read_line(&mut answer)?;
         Ok(["y", "yes"].contains(&&*answer.trim().to_lowercase()))
     }
+}
+
+/// A digest of the steps, as they are shown.
+pub fn plan_id(steps: &[String]) -> String {
+    let digest = stead_file_tree::digest::sha256(steps.join("\n").as_bytes());
+    digest[digest.len() - ID_DIGITS..].to_owned()
+}
+
+/// The command that agrees to one plan.
+pub fn command_for_plan(start: &str, flags: &[(&str, Option<String>)], id: &str) -> String {
+    let mut command = format!("{start} --yes");
+    for (name, value) in flags {
+        if let Some(value) = value {
+            command += &format!(" --{name} {}", stead_client::profile::quoted(value));
+        }
+    }
+    format!("{command} --plan {id}")
 }
 
 /// Tells a person's `stead delete 2>&1 | tee log` from the same line in a script. Only an interactive shell gives each

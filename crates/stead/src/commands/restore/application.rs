@@ -1,0 +1,253 @@
+//! `stead restore sts/db`: shows the plan for an application or a namespace, asks, and carries it out.
+//!
+//! Claims that exist get their data in place (`in_place.rs`), and what is missing is created (`part.rs`). Other objects
+//! stay as they are, except that a custom resource gets the status that belongs to the data.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+
+use anyhow::{Context, Result, bail, ensure};
+use stead_api::{Key, LabelSelector};
+use stead_cli::flags::Restore;
+use stead_client::{Client, profile};
+use stead_control::names::{CLAIM, DEPLOYMENT, NAMESPACE, SECRET, SET_BACKUP, STATEFUL_SET};
+use stead_json::{Value, json};
+use stead_planner::application::references;
+use stead_planner::claims::{key_of, name_of, part_of};
+use stead_planner::selection::{self, fresh};
+use stead_planner::target::Target;
+
+use super::directories::Directories;
+use super::in_place::InPlace;
+use super::owner_status::{self, OwnerStatus};
+use super::part::Part;
+use super::{MANAGER, arguments};
+use crate::commands::backups;
+use crate::commands::catalog::assembly::Assembly;
+use crate::commands::catalog::entry::{Entry, Holder};
+use crate::commands::catalog::{Catalog, Query};
+use crate::tell;
+use crate::terminal::confirm::{self, Consent};
+
+pub fn run(asked: &Restore, target: Target) -> Result<()> {
+    let client = Client::new(&asked.cluster.data_dir);
+    let mut directories = Directories::new(client, &target.namespace)?;
+    let before = asked.before.as_deref().map(arguments::time).transpose()?;
+    let query = Query { before, ..Query::of(asked, target.clone(), &directories.scratch()) };
+    let mut catalog = backups::open(query, asked.from.as_deref())?;
+    catalog.read_records()?;
+    let shown = Work::plan(client, &catalog, asked)?;
+    shown.print();
+    let id = confirm::plan_id(&shown.steps);
+    if asked.dry_run || !Consent::for_plan(asked.yes, asked.plan.as_deref(), &id).ask("Take these steps?")? {
+        tell!("\nTo take these steps, run:\n{}", command(asked, &catalog.query, &id));
+        ensure!(asked.dry_run, "nothing was changed");
+        return Ok(());
+    }
+    let turn = File::open(client.data_dir.join(stead_client::RUN))?;
+    ensure!(turn.try_lock().is_ok(), "another restore or a recovery is under way on this machine; nothing was changed");
+    // The question may have waited for hours.
+    let work = Work::plan(client, &catalog, asked)?;
+    ensure!(work.steps == shown.steps, "the plan has changed meanwhile, so nothing was changed; run this again");
+    work.perform(client, &mut directories)?;
+    let place = profile::place(client.data_dir);
+    tell!("{target} has its data back, and its pods are starting; `stead status{place}` shows them.");
+    if let Some(undo) = work.in_place.undo.as_ref().filter(|_| !work.existing.is_empty()) {
+        tell!("To undo this:       stead restore {} --backup {undo}{place}", target.arguments());
+        tell!(
+            "To free that room:  kubectl -n {} delete volumesnapshots -l {}={undo}",
+            target.namespace,
+            stead_planner::point::UNDO
+        );
+    }
+    Ok(())
+}
+
+fn command(asked: &Restore, query: &Query, id: &str) -> String {
+    let flags = [
+        ("before", query.before.map(|time| time.to_string())),
+        ("backup", asked.backup.clone()),
+        ("from", asked.from.clone()),
+        ("credentials", asked.credentials.as_ref().map(|file| file.display().to_string())),
+        ("cluster", asked.of_cluster.clone()),
+    ];
+    let start = format!("stead restore {}{}", query.target.arguments(), if asked.no_undo { " --no-undo" } else { "" });
+    confirm::command_for_plan(&start, &flags, id) + &profile::place(&query.data_dir)
+}
+
+struct Work<'a> {
+    /// Its objects are those that are missing, and the owners of those.
+    assembly: Assembly<'a>,
+    /// The claims that get their data in place.
+    existing: BTreeMap<String, &'a Entry>,
+    in_place: InPlace<'a>,
+    statuses: Vec<OwnerStatus>,
+    missing: Vec<Key>,
+    steps: Vec<String>,
+    remarks: Vec<String>,
+}
+
+impl<'a> Work<'a> {
+    fn plan(client: Client<'a>, catalog: &'a Catalog, asked: &Restore) -> Result<Work<'a>> {
+        let assembly = catalog.assemble();
+        let remarks = [catalog.troubles.clone(), assembly.remarks()].concat();
+        let mut existing = BTreeMap::new();
+        for (claim, source) in &assembly.plan.sources {
+            if client.object(&key_of(claim))?.is_some() {
+                existing.insert(claim.clone(), catalog.entry_of(source.point));
+            }
+        }
+        let mut in_place = InPlace::prepare(client, &existing)?;
+        if asked.no_undo {
+            in_place.undo = None;
+        }
+        let statuses = owner_status::find(client, &existing, &mut in_place.owner_statuses)?;
+        let mut work = Work { assembly, existing, in_place, statuses, missing: Vec::new(), steps: Vec::new(), remarks };
+        work.compare_objects(client)?;
+        work.list_steps();
+        if work.assembly.plan.sources.is_empty() && (work.missing.is_empty() || !work.assembly.claims.is_empty()) {
+            let Query { target, before, backup, .. } = &catalog.query;
+            let named = backup.as_ref().map(|name| format!(" {name}")).unwrap_or_default();
+            let age = before.map(|time| format!(" from before {time}")).unwrap_or_default();
+            let remarks: String = work.remarks.iter().map(|remark| format!("\n  {remark}")).collect();
+            bail!("no backup{named}{age} has data of {}; `stead backups` lists all{remarks}", target.arguments());
+        }
+        Ok(work)
+    }
+
+    /// Finds the objects that are missing, and those that no longer fit the data.
+    fn compare_objects(&mut self, client: Client) -> Result<()> {
+        let namespace = &self.assembly.catalog.query.target.namespace;
+        let release = |secret: &Value| {
+            let labels = &secret["metadata"]["labels"];
+            (labels["owner"] == "helm").then(|| labels["name"].clone())
+        };
+        // The history of an earlier installation must not get into that of today's.
+        let installed: Vec<Value> = client.objects_in(SECRET, namespace)?.iter().filter_map(release).collect();
+        let objects = &self.assembly.contents.objects;
+        for (key, old) in selection::select(objects, namespace, &LabelSelector::EVERYTHING).chosen {
+            if selection::reason_to_leave_out(key.kind, &old).is_some()
+                || release(&old).is_some_and(|name| installed.contains(&name))
+            {
+                continue;
+            }
+            let name = Target::of(&old);
+            let Some(now) = client.object_like(&key, &old)? else {
+                for (kind, used) in references(&old).into_iter().filter(|(kind, _)| *kind != CLAIM) {
+                    let used = Key::new(kind, namespace, &used);
+                    if !objects.contains_key(&used) && client.object(&used)?.is_none() {
+                        self.remarks.push(format!("{name} names {kind}/{}, which no backup has: create it", used.name));
+                    }
+                }
+                self.missing.push(key);
+                continue;
+            };
+            ensure!(
+                now["metadata"]["deletionTimestamp"].is_null(),
+                "{name} is being deleted; try again when it is gone"
+            );
+            if key.kind == SECRET && !selection::is_token(&old) && now["data"] != old["data"] {
+                self.remarks.push(format!(
+                    "{name} stays as it is, but was different then; if the data needs the old password, delete it first"
+                ));
+            } else if [STATEFUL_SET, DEPLOYMENT].contains(&key.kind) && outline(&now) != outline(&old) {
+                self.remarks.push(format!("{name} stays as it is, but had {} then", outline(&old)));
+            }
+        }
+        Ok(())
+    }
+
+    fn list_steps(&mut self) {
+        let Assembly { catalog, plan, contents, .. } = &self.assembly;
+        for (claim, source) in &plan.sources {
+            let point = source.point;
+            let verb = if self.existing.contains_key(claim) { "replace the files of" } else { "create" };
+            let place = catalog.entry_of(point).place();
+            self.steps.push(format!("{verb} claim {claim}, from {point} of {:.0} in {place}", point.time));
+        }
+        if !self.existing.is_empty() {
+            let fate =
+                if self.in_place.undo.is_some() { "keep today's files for an undo" } else { "GIVE UP today's files" };
+            self.steps.insert(0, format!("stop the pods of these claims, and {fate}"));
+        }
+        self.steps.extend(self.statuses.iter().map(|status| format!("give {} its status of that time", status.owner)));
+        let others = self.missing.iter().filter(|key| key.kind != CLAIM || !plan.sources.contains_key(&name_of(key)));
+        let others = Vec::from_iter(others.map(|key| Target::of(&contents.objects[key]).to_string()));
+        if !others.is_empty() {
+            self.steps.push(format!("create {}", others.join(", ")));
+        }
+        for claim in part_of(&catalog.live, &catalog.query.target).keys().filter(|one| !plan.sources.contains_key(*one))
+        {
+            self.remarks.push(format!("claim {claim} is in no such backup, and keeps today's data"));
+        }
+        for claim in plan.lost.iter().filter(|claim| !catalog.live.contains_key(*claim)) {
+            self.remarks.push(format!("no backup has the data of claim {claim}"));
+        }
+        let own = catalog.query.own.clone().unwrap_or_default();
+        if ![&own.id, &String::new()].into_iter().chain(&own.ancestors).any(|id| *id == catalog.cluster.id) {
+            self.remarks.push(format!("these are the backups of ANOTHER cluster, {}", catalog.cluster.label()));
+        }
+    }
+
+    fn print(&self) {
+        let Query { target, before, .. } = &self.assembly.catalog.query;
+        tell!("Plan for {}{}:", target.arguments(), before.map(|time| format!(", before {time}")).unwrap_or_default());
+        for (index, step) in self.steps.iter().enumerate() {
+            tell!("  {}. {step}", index + 1);
+        }
+        for remark in &self.remarks {
+            tell!("Note: {}.", remark.replace(char::is_control, " "));
+        }
+    }
+
+    fn perform(&self, client: Client, directories: &mut Directories) -> Result<()> {
+        let Assembly { catalog, contents, .. } = &self.assembly;
+        let namespace = &catalog.query.target.namespace;
+        let part = Part::of(
+            client,
+            contents,
+            self.missing.iter().map(|key| (key.clone(), contents.objects[key].clone())).collect(),
+        )?;
+        directories.fetch(&self.assembly, &contents.manifest, &part.needed_directories(contents)?)?;
+        directories.delete_leftovers()?;
+        self.adopt_retained(client, namespace)?;
+        self.in_place.replace_files()?;
+        for status in &self.statuses {
+            status.write(client).context("the pods wait until this command is run again")?;
+        }
+        let created =
+            part.create(contents, directories, namespace).inspect_err(|_| drop(directories.delete_leftovers()));
+        // A set whose pods start would make the claims that it lacks, and make them empty.
+        for claim in self.assembly.plan.sources.keys() {
+            if client.object(&key_of(claim))?.is_none() {
+                created?;
+                bail!("claim {claim} was not created; run this again");
+            }
+        }
+        self.in_place.release()?;
+        created
+    }
+
+    /// A backup that has outlived its namespace needs its snapshots again before claims can start from them.
+    fn adopt_retained(&self, client: Client, namespace: &str) -> Result<()> {
+        for entry in self.assembly.applications().into_values().flatten() {
+            let Holder::Snapshots(snapshots) = &entry.holder else { continue };
+            let Some(mut backup) = snapshots.adoption.clone() else { continue };
+            if let Some(old) = self.assembly.contents.objects.get(&Key::new(NAMESPACE, "", namespace)) {
+                client.create_object(NAMESPACE, &fresh(NAMESPACE, old), MANAGER)?;
+            }
+            if !client.create_object(SET_BACKUP, &backup, MANAGER)? {
+                backup["metadata"] = json!({"namespace": namespace, "generateName": format!("{}-", entry.point.name)});
+                client.create_object(SET_BACKUP, &backup, MANAGER)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Such as "3 replicas of postgres:16".
+fn outline(workload: &Value) -> String {
+    let containers = stead_control::facts::list(&stead_planner::claims::pod_spec(workload)["containers"]);
+    let images: Vec<&str> = containers.iter().filter_map(|container| container["image"].as_str()).collect();
+    format!("{} replicas of {}", workload["spec"]["replicas"], images.join(" and "))
+}

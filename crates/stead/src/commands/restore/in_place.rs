@@ -1,0 +1,190 @@
+//! Gives claims that exist the data of a restore point: stops their pods, keeps their files, and replaces those.
+//!
+//! Guarantees: all data is read while the pods still run. No file is replaced before all old files are in snapshots.
+//! From then until every claim has its data, the volumes take no pod and are in no backup, also if this is killed. No
+//! workload is scaled or changed, so no policy deletes a claim and no operator works against the restore.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use stead_api::Key;
+use stead_client::Client;
+use stead_control::names::{POD, SNAPSHOT};
+use stead_json::{Value, json};
+use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, RESTORING};
+use stead_planner::claims::{key_of, name_of};
+use stead_planner::point::UNDO;
+use stead_planner::selection::{Objects, uses_claim};
+
+use super::MANAGER;
+use super::claim_data::ClaimData;
+use super::refill::{Fetched, Receiver};
+use crate::commands::catalog::entry::Entry;
+use crate::commands::catalog::local::{self, OWNER_STATUS};
+use crate::terminal::progress;
+
+const POLL_EVERY: Duration = Duration::from_millis(100);
+/// Besides the grace period of the pods.
+const STOP_TIMEOUT: Duration = Duration::from_secs(120);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
+
+pub struct InPlace<'a> {
+    client: Client<'a>,
+    claims: Vec<(Receiver, &'a Entry)>,
+    /// The name of the snapshots with today's files, or `None` if those are given up.
+    pub undo: Option<String>,
+    /// What an undo has to put back into the status of each claim's custom resource.
+    pub owner_statuses: BTreeMap<String, Value>,
+}
+
+impl<'a> InPlace<'a> {
+    /// Changes nothing. Fails if a claim cannot get its data in this way.
+    pub fn prepare(client: Client<'a>, sources: &BTreeMap<String, &'a Entry>) -> Result<InPlace<'a>> {
+        ensure!(
+            sources.is_empty() || client.status()?.restores_in_place,
+            "the server is of an earlier release; `stead down --keep-containers && stead up` replaces it while pods run on"
+        );
+        let mut claims = Vec::new();
+        for (claim, entry) in sources {
+            let receiver = Receiver::find(client, &key_of(claim))?;
+            receiver.require_fit(client, &ClaimData::of_entry(entry, claim)?)?;
+            claims.push((receiver, *entry));
+        }
+        // After an interruption, the snapshots of the first run have the files from before it.
+        let marks: BTreeSet<Option<&str>> = claims.iter().map(|(receiver, _)| mark_of(&receiver.volume)).collect();
+        let undo = match Vec::from_iter(marks)[..] {
+            [Some(name)] if !name.is_empty() => name.to_owned(),
+            _ => format!(
+                "undo-{}-{:04x}",
+                stead_io::clock::now().strftime("%Y%m%d-%H%M%S"),
+                stead_io::random::number()? as u16
+            ),
+        };
+        let work = InPlace { client, claims, undo: Some(undo), owner_statuses: BTreeMap::new() };
+        for (key, pod) in work.pods()? {
+            let has_owner = pod["metadata"]["ownerReferences"][0].is_object();
+            ensure!(
+                has_owner,
+                "pod {} uses a claim, and nothing would create it again; delete it first",
+                name_of(&key)
+            );
+        }
+        Ok(work)
+    }
+
+    /// The pods that use the claims.
+    pub fn pods(&self) -> Result<Objects> {
+        let claims = || self.claims.iter().map(|(receiver, _)| &receiver.claim);
+        let mut pods = Objects::new();
+        for namespace in BTreeSet::from_iter(claims().map(|claim| &*claim.namespace)) {
+            pods.extend(local::read(self.client, namespace, &[POD])?);
+        }
+        pods.retain(|key, pod| {
+            pod["spec"]["nodeName"].is_string()
+                && !matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
+                && claims().any(|claim| claim.namespace == key.namespace && uses_claim(pod, &claim.name))
+        });
+        Ok(pods)
+    }
+
+    /// The pods stay down until [`InPlace::release`].
+    pub fn replace_files(&self) -> Result<()> {
+        let mut fetched: Vec<Fetched> = Vec::new();
+        for (receiver, entry) in &self.claims {
+            fetched.push(receiver.fetch(self.client, ClaimData::of_entry(entry, &name_of(&receiver.claim))?)?);
+        }
+        if let Err(error) = self.stop_pods().and_then(|()| self.keep_files()) {
+            if self.claims.iter().all(|(receiver, _)| mark_of(&receiver.volume).is_none()) {
+                self.release()?;
+                self.snapshots().try_for_each(|(key, _)| self.client.delete_object(&key))?;
+            }
+            return Err(error.context("no file was replaced"));
+        }
+        for ((receiver, _), data) in self.claims.iter().zip(fetched) {
+            receiver.refill(self.client, data, true).context("the pods wait until this command is run again")?;
+        }
+        Ok(())
+    }
+
+    pub fn release(&self) -> Result<()> {
+        self.mark(None)
+    }
+
+    /// Fails if a restore on another server has marked a volume meanwhile.
+    fn mark(&self, value: Option<&str>) -> Result<()> {
+        let patch = json!({"metadata": {"annotations": {RESTORING: value}}});
+        for (receiver, _) in &self.claims {
+            let expected = [None, mark_of(&receiver.volume), Some(self.undo.as_deref().unwrap_or_default())];
+            let change = |now: &Value| expected.contains(&mark_of(now)).then(|| patch.clone());
+            let is_marked = self.client.change_object(&receiver.volume_key, &receiver.volume, change)?;
+            ensure!(
+                is_marked || value.is_none(),
+                "claim {} is gone, or another restore has it",
+                name_of(&receiver.claim)
+            );
+        }
+        Ok(())
+    }
+
+    fn stop_pods(&self) -> Result<()> {
+        self.mark(Some(self.undo.as_deref().unwrap_or_default()))?;
+        let pods = self.pods()?;
+        for key in pods.keys().rev() {
+            self.client.delete_object(key)?;
+        }
+        let begun = Instant::now();
+        progress::during("stopping the pods", |_| {
+            for (key, pod) in &pods {
+                let grace = Duration::from_secs(pod["spec"]["terminationGracePeriodSeconds"].as_u64().unwrap_or(0));
+                while self.client.object(key)?.is_some_and(|now| now["metadata"]["uid"] == pod["metadata"]["uid"]) {
+                    ensure!(begun.elapsed() < grace + STOP_TIMEOUT, "pod {} does not end", name_of(key));
+                    std::thread::sleep(POLL_EVERY);
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// A volume whose directory is missing has no files to keep.
+    fn snapshots(&self) -> impl Iterator<Item = (Key, &Key)> {
+        self.claims.iter().filter_map(|(Receiver { claim, volume, .. }, _)| {
+            let key = Key::new(SNAPSHOT, &claim.namespace, &format!("{}-{}", self.undo.as_ref()?, claim.name));
+            volume["metadata"]["annotations"][DIRECTORY_ERROR].is_null().then_some((key, claim))
+        })
+    }
+
+    fn keep_files(&self) -> Result<()> {
+        for (key, claim) in self.snapshots() {
+            let mut snapshot = json!({"apiVersion": stead_control::snapshot::API_VERSION, "kind": "VolumeSnapshot",
+                "metadata": {"namespace": &*key.namespace, "name": &*key.name, "labels": {UNDO: self.undo}},
+                "spec": {"source": {"persistentVolumeClaimName": &*claim.name}}});
+            if let Some(status) = self.owner_statuses.get(&name_of(claim)) {
+                snapshot["metadata"]["annotations"][OWNER_STATUS] = json!(status.to_string());
+            }
+            self.client.create_object(SNAPSHOT, &snapshot, MANAGER).context("keep today's files")?;
+        }
+        progress::during("keeping today's files", |_| {
+            self.snapshots().try_for_each(|(key, _)| await_snapshot(self.client, &key))
+        })
+        .context("today's files cannot be kept; `stead restore --no-undo` gives them up")
+    }
+}
+
+fn mark_of(volume: &Value) -> Option<&str> {
+    volume["metadata"]["annotations"][RESTORING].as_str()
+}
+
+fn await_snapshot(client: Client, key: &Key) -> Result<()> {
+    let begun = Instant::now();
+    loop {
+        let status = client.object(key)?.context("its snapshot was deleted")?["status"].take();
+        if status["readyToUse"] == true {
+            return Ok(());
+        } else if let Some(why) = status["error"]["message"].as_str() {
+            bail!("{why}");
+        }
+        ensure!(begun.elapsed() < SNAPSHOT_TIMEOUT, "snapshot {} is not ready", key.name);
+        std::thread::sleep(POLL_EVERY);
+    }
+}

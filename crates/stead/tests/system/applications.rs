@@ -1,0 +1,141 @@
+//! `stead restore sts/db` and the commands around it, as the owner of an application types them.
+
+use serde_json::{Value, json};
+
+use crate::cluster::Cluster;
+use crate::sets;
+
+fn pod(volumes: Value) -> Value {
+    let main = json!({"name": "main", "image": "stead.local/demo:1", "command": ["sleep", "9999"],
+        "envFrom": [{"secretRef": {"name": "password", "optional": true}}], "volumeMounts": [{"name": "data", "mountPath": "/data"}]});
+    json!({"metadata": {"labels": {"app": "a"}}, "spec": {"terminationGracePeriodSeconds": 1, "containers": [main], "volumes": volumes}})
+}
+
+fn workload(kind: &str, name: &str, template: Value) -> Value {
+    json!({"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": name, "namespace": "shop"},
+        "spec": {"selector": {"matchLabels": {"app": "a"}}, "template": template}})
+}
+
+fn write(cluster: &Cluster, pod: &str, text: &str) {
+    cluster.eventually(&format!("kubectl -n shop exec {pod} -- sh -c 'echo {text} > /data/rows'"));
+}
+
+#[track_caller]
+fn has(cluster: &Cluster, pod: &str, text: &str) {
+    cluster.eventually(&format!("kubectl -n shop exec {pod} -- true"));
+    cluster.kubectl(&format!("-n shop exec {pod} -- cat /data/rows")).says(text);
+}
+
+#[test]
+fn a_set_goes_back_in_time_and_forth_again() {
+    let cluster = &Cluster::up("in-place");
+    cluster.kubectl("create namespace shop").ok();
+    let mut set = workload("StatefulSet", "db", pod(json!([])));
+    set["spec"]["volumeClaimTemplates"] = json!([sets::claim("data")]);
+    set["spec"]["persistentVolumeClaimRetentionPolicy"] = json!({"whenScaled": "Delete"});
+    cluster.apply(&set.to_string());
+    write(cluster, "db-0", "morning");
+    assert!(cluster.stead("restore sts/db -n shop --yes").fails().contains("no backup has data of sts/db"));
+    cluster.stead("backup sts/db -n shop").ok();
+    let stale = cluster.stead("restore sts/db -n shop --dry-run").ok();
+    let mistake = jiff::Timestamp::now();
+    write(cluster, "db-0", "noon");
+    cluster.stead("backup sts/db -n shop").ok();
+    write(cluster, "db-0", "evening");
+    for unagreed in [stale.lines().last().unwrap(), "stead restore sts/db -n shop --data-dir data"] {
+        assert!(cluster.sh(unagreed).fails().contains("nothing was changed"));
+    }
+
+    // A finalizer holds the first run up, so that it is killed with the pod half stopped.
+    let finalize = |list: &str| {
+        cluster
+            .kubectl(&format!("-n shop patch pod db-0 --type merge -p '{{\"metadata\": {{\"finalizers\": {list}}}}}'"))
+            .ok()
+    };
+    finalize(r#"["example.com/wait"]"#);
+    let restore = format!("stead restore sts/db -n shop --before {mistake} --yes --data-dir data");
+    cluster
+        .sh(&format!(
+            "{restore} & kubectl -n shop wait pod/db-0 --for jsonpath={{.metadata.deletionTimestamp}}; kill -9 $!"
+        ))
+        .ok();
+    finalize("null");
+    cluster.eventually("kubectl -n shop get events | grep 'is being restored'");
+    let said = cluster.sh(&restore).ok();
+    has(cluster, "db-0", "morning");
+    cluster.stead("status").says("data that a restore has since replaced");
+    cluster.stead("backups sts/db -n shop").says("what a restore has replaced");
+    let undo = said.lines().find_map(|line| line.strip_prefix("To undo this:")).unwrap();
+    cluster.sh(&format!("{undo} --yes")).ok();
+    has(cluster, "db-0", "evening");
+
+    cluster.kubectl("-n shop create quota none --hard count/volumesnapshots.snapshot.storage.k8s.io=0").ok();
+    assert!(cluster.sh(&restore).fails().contains("no file was replaced"));
+    has(cluster, "db-0", "evening");
+
+    cluster.kubectl("delete namespace shop").ok();
+    cluster.stead("restore ns/shop --yes").says("secrets/password, which no backup has");
+    has(cluster, "db-0", "noon");
+}
+
+#[test]
+fn an_operators_deployment_comes_back_on_an_empty_machine() {
+    let cluster = &Cluster::up("application");
+    let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+    let version =
+        json!({"name": "v2", "served": true, "storage": true, "schema": schema, "subresources": {"status": {}}});
+    let definition = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": "wikis.example.com"},
+        "spec": {"group": "example.com", "scope": "Namespaced", "names": {"kind": "Wiki", "plural": "wikis"}, "versions": [version]}});
+    cluster.apply(&definition.to_string());
+    cluster.sh("kubectl create namespace shop && kubectl -n shop create secret generic password").ok();
+    cluster
+        .apply(r#"{"apiVersion": "example.com/v2", "kind": "Wiki", "metadata": {"name": "w", "namespace": "shop"}}"#);
+    let set_leader = |name: &str| {
+        cluster
+            .kubectl(&format!(
+                "-n shop patch wiki w --subresource status --type merge -p '{}'",
+                json!({"status": {"leader": name}})
+            ))
+            .ok()
+    };
+    let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "pages", "namespace": "shop"}, "spec": sets::claim("")["spec"]});
+    cluster.apply(&claim.to_string());
+    let mut wiki =
+        workload("Deployment", "wiki", pod(json!([{"name": "data", "persistentVolumeClaim": {"claimName": "pages"}}])));
+    let uid = cluster.value("wiki w -n shop", "{.metadata.uid}");
+    wiki["metadata"]["ownerReferences"] =
+        json!([{"apiVersion": "example.com/v2", "kind": "Wiki", "name": "w", "uid": uid, "controller": true}]);
+    cluster.feed("kubectl apply --server-side -f -", &wiki.to_string()).ok();
+    write(cluster, "deploy/wiki", "first");
+    set_leader("a");
+
+    let url = format!("local:{}/repository", cluster.dir.display());
+    cluster.sh(&format!("stead repository add offsite {url} --data-dir data | grep RESTIC_PASSWORD= > safe.env")).ok();
+    assert!(cluster.stead(&format!("repository add second {url}")).fails().contains("needs its RESTIC_PASSWORD"));
+    cluster.stead(&format!("protect wiki/w -n shop --to {url} --schedule @yearly")).ok();
+    cluster.eventually("kubectl -n shop get setbackups | grep Ready");
+    cluster.stead("verify offsite").says("is intact: 1 backups");
+    assert!(cluster.stead("restore offsite -n shop").fails().contains("nothing was restored"));
+    write(cluster, "deploy/wiki", "second");
+    set_leader("b");
+    let said = cluster.stead("restore deploy/wiki -n shop --yes").ok();
+    assert_eq!(cluster.value("wiki w -n shop", "{.status.leader}"), "a");
+    cluster.sh(&format!("{} --yes", said.lines().find_map(|line| line.strip_prefix("To undo this:")).unwrap())).ok();
+    assert_eq!(cluster.value("wiki w -n shop", "{.status.leader}"), "b");
+
+    // The new cluster has the usual port and ranges, so it gets a network of its own.
+    cluster.stead("delete").ok();
+    let site = crate::site::Site::without_cluster("application-site");
+    let new = &site.cluster;
+    let recover = format!(
+        "on server stead recover --yes --from {url} --credentials {}/safe.env --data-dir data",
+        cluster.dir.display()
+    );
+    new.sh(&recover).says("All steps are taken");
+    has(new, "deploy/wiki", "first");
+    new.kubectl("-n shop get secret/password setbackup/wiki-w-offsite backuprepository/offsite").ok();
+    assert_eq!(new.value("wiki w -n shop", "{.status.leader}"), "a");
+    wiki["metadata"]["ownerReferences"][0]["uid"] = json!(new.value("wiki w -n shop", "{.metadata.uid}"));
+    wiki["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = json!(0);
+    new.feed("kubectl apply --server-side -f -", &wiki.to_string()).ok();
+}
