@@ -1,21 +1,25 @@
-//! `stead restore`: makes a data directory of an archive, or brings back a part of it (`restore/part.rs`).
+//! `stead restore`: makes a data directory of a backup. `restore/application.rs` and `restore/part.rs` bring back
+//! parts.
 //!
 //! Guarantees: each volume is unpacked on the disk where it will stay. Nothing gets its place before the whole archive
 //! is verified and on disk. Nothing that exists is overwritten.
 
 pub mod accounts;
-mod claim_data;
+mod application;
+pub mod arguments;
+pub mod claim_data;
 mod claims;
 mod creation;
-mod directories;
+pub mod directories;
 pub(crate) mod extract;
+pub mod in_place;
 pub(crate) mod objects;
+mod owner_status;
 mod owners;
-mod part;
+pub mod part;
 pub mod refill;
 mod renaming;
 mod snapshots;
-pub(crate) mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -41,13 +45,15 @@ use stead_io::files;
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory;
 use stead_kinds::persistentvolume::identity::Identity;
+use stead_planner::target::Target;
 pub use stead_planner::{definitions, selection};
 use stead_serve::recovery::timeline::NEXT_TIMELINE;
 use stead_store_disk::exported;
 
 use self::objects::Changes;
-use self::stored::Stored;
 use super::backup::repository::url_in;
+use super::catalog::assembly::Assembly;
+use super::catalog::{Catalog, Query};
 use super::lifecycle::UNFINISHED_RESTORE;
 use crate::complain;
 
@@ -64,7 +70,33 @@ pub type Guard<'a> = &'a dyn Fn(&Path) -> Result<()>;
 
 /// # Errors
 /// When the data directory is in use, or the archive is damaged. Nothing is left of it then.
-pub fn run(asked: &Restore, guard: Guard) -> Result<()> {
+pub fn run(mut asked: Restore, guard: Guard) -> Result<()> {
+    let Restore { selector, into_namespace, claim, volume_disk, before, from, .. } = &asked;
+    if let Some(text) = arguments::resembles_target(&asked.file) {
+        let has_others = [selector, into_namespace, claim, volume_disk].iter().any(|flag| flag.is_some())
+            || asked.machines_lost
+            || asked.keep_volumes;
+        ensure!(!has_others, "these flags need an archive or a repository in place of {text}");
+        let target = arguments::target(text, asked.namespace.as_deref(), &asked.cluster.data_dir)?;
+        let is_surely_meant = target.has_built_in_kind();
+        return application::run(&asked, target).map_err(|error| {
+            if is_surely_meant {
+                error
+            } else {
+                error.context(format!("{text} is no file, so it counts as an application"))
+            }
+        });
+    }
+    ensure!(
+        before.is_none() && from.is_none() && !(asked.yes || asked.dry_run || asked.no_undo),
+        "these flags are for an application such as sts/db or ns/shop"
+    );
+    arguments::resolve(&mut asked.file, &asked.cluster.data_dir);
+    from_place(&asked, None, guard)
+}
+
+/// `stead recover` has chosen the backups already.
+pub fn from_place(asked: &Restore, chosen: Option<&Catalog>, guard: Guard) -> Result<()> {
     let needs_url =
         asked.backup.is_some() || asked.of_cluster.is_some() || asked.credentials.is_some() || asked.machines_lost;
     ensure!(
@@ -105,7 +137,7 @@ pub fn run(asked: &Restore, guard: Guard) -> Result<()> {
     remove_leftovers(data_dir)?;
     ensure!(is_unused(data_dir, MOUNT_DEPTH), "{name} is not empty; name another directory with --data-dir");
     fs::File::create(data_dir.join(UNFINISHED_RESTORE))?;
-    let outcome = unpack(asked, disk.as_ref(), guard).inspect_err(|_| {
+    let outcome = unpack(asked, chosen, disk.as_ref(), guard).inspect_err(|_| {
         let _ = remove_leftovers(data_dir);
         remove_empty_directories(data_dir);
     });
@@ -209,8 +241,8 @@ impl Unpacked<'_> {
     }
 
     /// The volumes of other machines stay there, where they are newer, unless those are lost.
-    fn fetch(&mut self, stored: &Stored, are_machines_lost: bool) -> Result<StaticVolumes> {
-        let Manifest { own_nodes, volumes, .. } = &stored.contents.manifest;
+    fn fetch(&mut self, assembly: &Assembly, are_machines_lost: bool) -> Result<StaticVolumes> {
+        let Manifest { own_nodes, volumes, .. } = &assembly.contents.manifest;
         let heir = own_nodes.iter().min().filter(|_| are_machines_lost);
         let mut members = Vec::new();
         let mut statics = Vec::new();
@@ -221,8 +253,9 @@ impl Unpacked<'_> {
             match (own_nodes.iter().find(|own| *own == home).or(heir), &volume.path) {
                 (None, _) => drop(others.insert(home)),
                 (Some(node), None) => {
-                    let place = self.place(node, name_of(member))?;
-                    members.extend(place.map(|path| Member { name: member.clone(), path, stamps: None }));
+                    let place = self.place(node, &volume.name)?;
+                    members
+                        .extend(place.map(|path| (&volume.name, Member { name: member.clone(), path, stamps: None })));
                 }
                 (Some(_), Some(path)) => {
                     self.changes.places.insert(volume.name.clone(), path.clone());
@@ -237,14 +270,24 @@ impl Unpacked<'_> {
             );
         }
         self.changes.heir = heir.cloned();
+        let homes = volumes.iter().filter_map(|volume| volume.home()).map(str::to_owned);
+        self.changes.other_homes = homes.filter(|home| !own_nodes.contains(home)).collect();
         let mut statics = StaticVolumes::of(&Manifest::new(true, statics), crate::terminal::out::complaint);
-        members.extend(statics.members()?);
-        stored.read(members).map(|()| statics)
+        for member in statics.members()? {
+            let volume = volumes.iter().find(|volume| volume.member.as_ref() == Some(&member.name));
+            members.extend(volume.map(|volume| (&volume.name, member)));
+        }
+        assembly.read(members).map(|()| statics)
     }
 }
 
 /// Also returns whether the backup had all that it should have.
-fn unpack(asked: &Restore, disk: Option<&Disk>, guard: Guard) -> Result<(Contents, Result<()>)> {
+fn unpack(
+    asked: &Restore,
+    chosen: Option<&Catalog>,
+    disk: Option<&Disk>,
+    guard: Guard,
+) -> Result<(Contents, Result<()>)> {
     let data_dir = &asked.cluster.data_dir;
     xfs_disk::prepare(&data_dir.canonicalize()?, disk, &[], false).context("--volume-disk")?;
     let mut unpacked = Unpacked {
@@ -256,11 +299,20 @@ fn unpack(asked: &Restore, disk: Option<&Disk>, guard: Guard) -> Result<(Content
         changes: Changes { is_new_machine: true, takes_over: asked.is_for_recovery, ..Changes::default() },
     };
     let record = unpacked.workspace.directory().join(RECORD);
-    let (statics, completeness, contents) = if let Some(url) = url_in(&asked.file) {
-        let stored = Stored::open(asked, url, &record)?;
+    let open = |url: &str| Catalog::of_repository(Query::of(asked, Target::default(), &record), url);
+    let opened = if chosen.is_none() { url_in(&asked.file).map(open).transpose()? } else { None };
+    let (statics, completeness, contents) = if let Some(catalog) = chosen.or(opened.as_ref()) {
+        let base = catalog.require_base(&asked.file.to_string_lossy())?;
+        let assembly = catalog.assemble();
+        if chosen.is_none() {
+            assembly.announce();
+        }
+        base.holder.unpack_record(&record)?;
         guard(&record)?;
-        unpacked.note_identities(&stored.contents);
-        (unpacked.fetch(&stored, asked.machines_lost)?, Ok(()), stored.contents)
+        objects::replace(&record.join(exported::FILE), &assembly.contents.objects)?;
+        unpacked.changes.predecessor = Some(catalog.cluster.clone()).filter(|cluster| !cluster.id.is_empty());
+        unpacked.note_identities(&assembly.contents);
+        (unpacked.fetch(&assembly, asked.machines_lost)?, Ok(()), assembly.contents)
     } else {
         fs::create_dir(&record)?;
         let mut archive = Archive::open(&asked.file, None, Some(&record))?;
@@ -303,7 +355,12 @@ fn replace_objects(asked: &Restore, guard: Guard) -> Result<()> {
     let workspace = Workspace::create(data_dir)?;
     let record = workspace.directory().join(RECORD);
     match url_in(&asked.file) {
-        Some(url) => drop(Stored::open(asked, url, &record)?),
+        Some(url) => {
+            let catalog = Catalog::of_repository(Query::of(asked, Target::default(), &record), url)?;
+            let base = catalog.require_base(url)?;
+            complain!("restoring {} ({:.0}) of cluster {}", base.point.name, base.point.time, catalog.cluster.label());
+            base.holder.unpack_record(&record)?;
+        }
         None => {
             fs::create_dir(&record)?;
             Archive::open(&asked.file, None, Some(&record))?.read_volumes(|_| Ok(None))?;

@@ -1,46 +1,65 @@
-//! Finds the data of one claim in an archive, or in a repository's backup of a cluster or a set.
+//! Finds the data of one claim in a restore point.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
+use jiff::Timestamp;
 use stead_api::Key;
-use stead_backup_format::archive::{Archive, Contents};
-use stead_backup_restic::{Member, RECORD, Run, Task};
+use stead_backup_format::archive::Archive;
+use stead_backup_restic::{Access, Member, Run, Task};
 use stead_cli::flags::Restore;
-use stead_control::facts::list;
 use stead_json::Value;
-use stead_kinds::stead::set_backup::BackupStatus;
+use stead_planner::claims::{key_of, name_of};
+use stead_planner::target::Target;
+use stead_transfer::saved::Saved;
 
-use super::claims::volume_key;
-use super::stored::{Stored, choose_cluster};
 use crate::commands::backup::repository;
 use crate::commands::backup::repository::during;
+use crate::commands::catalog::entry::{Entry, Holder};
+use crate::commands::catalog::local::Snapshot;
+use crate::commands::catalog::{Catalog, Query};
 use crate::complain;
 
 pub struct ClaimData {
     /// Its directory in the backup.
     pub member: String,
-    pub is_block: bool,
+    /// `None` if the point does not tell.
+    pub is_block: Option<bool>,
     /// The capacity of its volume.
     pub size: Value,
-    pub holder: Holder,
+    pub time: Option<Timestamp>,
+    pub reader: Reader,
 }
 
-pub enum Holder {
+pub enum Reader {
     Archive(Box<Archive>),
-    Repository(Box<Stored>),
+    Repository { access: Box<Access>, backup: String },
+    Snapshot(Snapshot),
 }
 
 impl ClaimData {
     /// `record` is a free path for the objects of a backup in a repository.
     pub fn find(asked: &Restore, claim: &Key, record: &Path) -> Result<ClaimData> {
+        let name = &name_of(claim);
         if let Some(url) = repository::url_in(&asked.file) {
-            if let Some(stored) = backup_of_set(asked, url, &claim.namespace)? {
-                return ClaimData::of_set(stored, claim, record);
+            let catalog = Catalog::of_repository(Query::of(asked, Target::claim(name), record), url)?;
+            let plan = catalog.assemble().plan;
+            for remark in catalog.remarks(&plan) {
+                complain!("stead: {remark}");
             }
-            let mut stored = Stored::open(asked, url, record)?;
-            let contents = std::mem::take(&mut stored.contents);
-            return ClaimData::of_cluster(&contents, claim, Holder::Repository(Box::new(stored)));
+            // Without a source, the newest backup says why.
+            let entry = plan.sources.get(name).map(|source| catalog.entry_of(source.point)).or(catalog.entries.first());
+            let entry = entry.with_context(|| {
+                format!("{url} has no such backup; `stead backup --list {url}` shows what --backup can name")
+            })?;
+            complain!(
+                "restoring {} ({:.0}) of cluster {}",
+                entry.point.name,
+                entry.point.time,
+                catalog.cluster.label()
+            );
+            entry.saved.iter().for_each(|saved| tell_gap(saved, name));
+            return ClaimData::of_entry(entry, name);
         }
         let mut archive = Archive::open(&asked.file, Some(&claim.namespace), None)?;
         let mut contents = archive.contents.clone();
@@ -50,46 +69,46 @@ impl ClaimData {
             contents = archive.contents;
             archive = Archive::open(&asked.file, None, None)?;
         }
-        ClaimData::of_cluster(&contents, claim, Holder::Archive(Box::new(archive)))
+        let saved = Saved { objects: contents.objects, manifest: contents.manifest };
+        tell_gap(&saved, name);
+        ClaimData::of_saved(&saved, name, Reader::Archive(Box::new(archive)))
     }
 
-    fn of_cluster(backup: &Contents, key: &Key, holder: Holder) -> Result<ClaimData> {
-        let claim = backup.objects.get(key).with_context(|| lacks(key))?;
-        ensure!(backup.manifest.has_volumes, "the backup was made without --volumes");
-        // A claim that is not bound may name the volume of another.
-        let volume = backup.manifest.find(&volume_key(claim).name).filter(|_| claim["status"]["phase"] == "Bound");
-        let volume = volume.with_context(|| format!("claim {} had no data at the time of the backup", key.name))?;
+    pub fn of_entry(entry: &Entry, claim: &str) -> Result<ClaimData> {
+        let reader = match &entry.holder {
+            Holder::Repository { access, backup } => {
+                Reader::Repository { access: access.clone(), backup: backup.id.clone() }
+            }
+            Holder::Archive(file) => Reader::Archive(Archive::open(file, None, None)?.into()),
+            Holder::Snapshots(all) => Reader::Snapshot(all.of_claims[claim].clone()),
+        };
+        let data = ClaimData::of_saved(entry.saved.as_ref().context("the backup cannot be read")?, claim, reader)?;
+        let is_block = if entry.point.form == stead_planner::point::Form::Backup { data.is_block } else { None };
+        Ok(ClaimData { time: Some(entry.point.time), is_block, ..data })
+    }
+
+    fn of_saved(saved: &Saved, name: &str, reader: Reader) -> Result<ClaimData> {
+        let key = key_of(name);
+        let claim = saved.objects.get(&key).with_context(|| format!("the backup has no claim {name}"))?;
+        ensure!(saved.manifest.has_volumes, "the backup was made without --volumes");
+        let volume = saved
+            .volume_of(name)
+            .with_context(|| format!("claim {} had no data at the time of the backup", key.name))?;
         let Some(member) = volume.member.clone() else { bail!("{volume}") };
-        if volume.is_notable() {
-            complain!("stead: {volume}");
-        }
         let size = claim["status"]["capacity"]["storage"].clone();
-        Ok(ClaimData { member, is_block: claim["spec"]["volumeMode"] == "Block", size, holder })
-    }
-
-    fn of_set(stored: Stored, key: &Key, record: &Path) -> Result<ClaimData> {
-        stored.read(vec![Member { name: RECORD.into(), path: record.into(), stamps: None }])?;
-        let backup: Value = serde_json::from_slice(&std::fs::read(record.join("setbackup.json"))?)?;
-        let status = BackupStatus::of_value(&backup);
-        if let Some(gap) = status.left_out.iter().find(|one| one.claim == *key.name) {
-            complain!("stead: claim {}: {}", key.name, gap.reason);
-        }
-        let volume = status.volume_of(&key.name).with_context(|| lacks(key))?;
-        let templates = list(&status.set_spec()["volumeClaimTemplates"]);
-        let template = templates.iter().find(|one| one["metadata"]["name"].as_str() == volume.template.as_deref());
-        let spec = template.map(|template| &template["spec"]).or(volume.spec.as_ref());
         Ok(ClaimData {
-            member: format!("claims/{}", key.name),
-            is_block: spec.is_some_and(|spec| spec["volumeMode"] == "Block"),
-            size: volume.size.as_str().into(),
-            holder: Holder::Repository(Box::new(stored)),
+            member,
+            is_block: Some(claim["spec"]["volumeMode"] == "Block"),
+            size,
+            time: saved.manifest.time,
+            reader,
         })
     }
 
     /// Makes the directory `to` on this machine: with these paths, or with all if there are none.
     pub fn read(self, to: &Path, paths: &[PathBuf]) -> Result<()> {
-        match self.holder {
-            Holder::Archive(mut archive) => {
+        match self.reader {
+            Reader::Archive(mut archive) => {
                 archive.only = paths.to_vec();
                 let place = |member: &str| Ok((member == self.member).then(|| to.to_owned()));
                 during("reading the backup", |_| archive.read_volumes(place))?;
@@ -103,37 +122,21 @@ impl ClaimData {
                 }
                 Ok(())
             }
-            Holder::Repository(stored) => {
+            Reader::Repository { access, backup } => {
                 let member = Member { name: self.member, path: to.into(), stamps: None };
-                if paths.is_empty() {
-                    return stored.read(vec![member]);
-                }
-                let task = Task::Extract { backup: stored.id.clone(), member, paths: paths.to_vec() };
-                during("reading the backup", |watcher| stored.access.run(&task, watcher))
+                let task = match paths {
+                    [] => Task::Restore { backup, members: vec![member] },
+                    _ => Task::Extract { backup, member, paths: paths.to_vec() },
+                };
+                during("reading the backup", |watcher| access.run(&task, watcher))
             }
+            Reader::Snapshot(_) => bail!("only its node can read a snapshot"),
         }
     }
 }
 
-fn lacks(claim: &Key) -> String {
-    format!("the backup has no claim {}/{}", claim.namespace, claim.name)
-}
-
-/// The backup that `--backup` names, if that is one of a set.
-fn backup_of_set(asked: &Restore, url: &str, namespace: &str) -> Result<Option<Stored>> {
-    let Some(name) = &asked.backup else { return Ok(None) };
-    let (access, mut backups) = repository::open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), false)?;
-    backups.retain(|backup| backup.set.is_empty() || backup.namespace == namespace);
-    backups.retain(|backup| [&backup.name, &backup.id].contains(&name));
-    if backups.iter().any(|backup| !backup.set.is_empty()) {
-        choose_cluster(asked, url, &mut backups)?;
+fn tell_gap(saved: &Saved, claim: &str) {
+    if let Some(volume) = saved.volume_of(claim).filter(|volume| volume.member.is_some() && volume.is_notable()) {
+        complain!("stead: {volume}");
     }
-    let Some(backup) = backups.iter().find(|backup| !backup.set.is_empty()) else { return Ok(None) };
-    ensure!(
-        backups.len() == 1,
-        "{} backups have the name {name}; `stead backup --list {url}` shows their ids",
-        backups.len()
-    );
-    complain!("restoring {} ({:.0}) of cluster {}", backup.name, backup.time, backup.cluster.label());
-    Ok(Some(Stored { access, id: backup.id.clone(), contents: Contents::default() }))
 }

@@ -12,6 +12,9 @@ use stead_kinds::persistentvolume::directory::{self, DIRECTORY_MADE, EXCLUDE_FRO
 use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
 use stead_kinds::persistentvolume::{ENFORCE_SIZE, SHARED_FROM};
+use stead_planner::claims::RESTORED;
+use stead_transfer::saved::is_whole;
+pub use stead_transfer::saved::volume_key;
 
 use super::MANAGER;
 use super::directories::Directories;
@@ -38,10 +41,6 @@ pub enum Source {
     Lacking,
 }
 
-pub fn volume_key(claim: &Value) -> Key {
-    Key::new(VOLUME, "", claim["spec"]["volumeName"].as_str().unwrap_or_default())
-}
-
 fn origin(claim: &Value) -> &Value {
     claim["metadata"]["annotations"].get(ORIGIN).unwrap_or(&claim["metadata"]["uid"])
 }
@@ -58,12 +57,15 @@ pub fn source(client: Client, backup: &Contents, key: &Key, claim: &Value) -> Re
         // Earlier releases did not record the origin.
         let is_of_earlier_restore = meta["annotations"][ORIGIN].is_null()
             && list(&meta["managedFields"]).iter().any(|one| one["manager"] == MANAGER);
-        let is_same =
-            origin(&found) == origin(claim) || found["spec"]["volumeName"] == *volume_key.name || is_of_earlier_restore;
+        let is_same = origin(&found) == origin(claim)
+            || found["spec"]["volumeName"] == *volume_key.name
+            || is_of_earlier_restore
+            || !is_whole(claim) && meta["annotations"][RESTORED].is_string();
         ensure!(meta["deletionTimestamp"].is_null(), "it is being deleted; try again when it is gone");
         ensure!(
             is_same || !is_copied,
-            "another claim has its name; scale its workload to 0 and delete that one to get the data of the backup"
+            "another claim has its name; `stead restore ns/{} --from BACKUP` gives that the data",
+            key.namespace
         );
         let volume =
             if found["spec"]["volumeName"].is_string() { client.object(&self::volume_key(&found))? } else { None };
@@ -131,7 +133,9 @@ pub fn create(
     source: Source,
 ) -> Result<()> {
     let key = volume_key(claim);
-    new["metadata"]["annotations"][ORIGIN] = origin(claim).clone();
+    if is_whole(claim) {
+        new["metadata"]["annotations"][ORIGIN] = origin(claim).clone();
+    }
     let reference = json!({"kind": "PersistentVolumeClaim", "apiVersion": "v1",
         "namespace": claim["metadata"]["namespace"], "name": claim["metadata"]["name"]});
     match (source, backup.objects.get(&key).filter(|volume| names(volume, claim))) {
@@ -140,6 +144,9 @@ pub fn create(
             let directory = directories.get(&key.name).context("the archive lacks its volume")?;
             let mut volume = directory::volume_of_existing(&directory.path, &directory.node, old["spec"].clone());
             volume["spec"]["claimRef"] = reference;
+            if !is_whole(old) {
+                follow_class(client, &new, &mut volume)?;
+            }
             let known = &old["metadata"]["annotations"];
             for name in [ENFORCE_SIZE, FOLLOW_POD, REPLICATED] {
                 put(&mut volume["metadata"]["annotations"], name, known.get(name).cloned());
@@ -163,6 +170,29 @@ pub fn create(
         }
         _ => ["volumeName", "dataSource", "dataSourceRef"].iter().for_each(|field| put(&mut new["spec"], field, None)),
     }
-    ensure!(client.create_object(CLAIM, &new, MANAGER)?, "somebody has created another claim of its name meanwhile");
+    ensure!(
+        client.restore_object(CLAIM, &new, MANAGER)?.is_some(),
+        "somebody has created another claim of its name meanwhile"
+    );
+    Ok(())
+}
+
+/// A set's backup of an earlier release has no volumes, and its claim templates may leave the class to the default.
+fn follow_class(client: Client, claim: &Value, volume: &mut Value) -> Result<()> {
+    let path = format!(
+        "/api/v1/namespaces/{}/{CLAIM}?dryRun=All",
+        claim["metadata"]["namespace"].as_str().unwrap_or_default()
+    );
+    let admitted = client.create(&path, claim)?;
+    let Some(name) = admitted["spec"]["storageClassName"].as_str() else { return Ok(()) };
+    let class = client.object(&Key::new(stead_control::names::STORAGE_CLASS, "", name))?.unwrap_or_default();
+    volume["spec"]["storageClassName"] = json!(name);
+    put(&mut volume["spec"], "persistentVolumeReclaimPolicy", class.get("reclaimPolicy").cloned());
+    if class["parameters"].is_object() {
+        crate::complain!(
+            "stead: claim {} does not get the parameters of class {name}; with a SetRestore it would",
+            claim["metadata"]["name"]
+        );
+    }
     Ok(())
 }

@@ -24,11 +24,11 @@ pub fn create(client: Client, backup: &Contents, key: &Key, mut new: Value) -> R
     if is_custom && !old["status"].is_null() {
         // A status may name things outside of the cluster, which the operator would delete with the copy.
         if backup.renamed_from.is_some() {
-            return Ok(client.create_object(key.kind, &new, MANAGER)?.then_some("created without its status"));
+            return Ok(restore(client, key, &new)?.then_some("created without its status"));
         }
         return with_status(client, key, old, new);
     }
-    match client.create_object(key.kind, &new, MANAGER) {
+    match restore(client, key, &new) {
         Err(why)
             if key.kind == SERVICE
                 && why.to_string().contains("port is already allocated")
@@ -37,10 +37,15 @@ pub fn create(client: Client, backup: &Contents, key: &Key, mut new: Value) -> R
             for port in new["spec"]["ports"].as_array_mut().into_iter().flatten() {
                 put(port, "nodePort", None);
             }
-            Ok(client.create_object(SERVICE, &new, MANAGER)?.then_some("created with other node ports: one is taken"))
+            Ok(restore(client, key, &new)?.then_some("created with other node ports: one is taken"))
         }
         created => Ok(created?.then_some(CREATED)),
     }
+}
+
+/// Returns whether the object was missing. It keeps its field managers.
+fn restore(client: Client, key: &Key, new: &Value) -> Result<bool> {
+    Ok(client.restore_object(key.kind, new, MANAGER)?.is_some())
 }
 
 /// An operator may keep the identity of a cluster, or the name of its primary, only in the status.

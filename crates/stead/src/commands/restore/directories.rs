@@ -12,7 +12,9 @@ use anyhow::{Context, Result};
 use stead_api::{Key, KindName};
 use stead_backup_format::archive::name_of;
 use stead_backup_format::manifest;
-use stead_backup_format::manifest::Volume;
+use stead_backup_format::manifest::{Manifest, Volume};
+use stead_backup_format::static_volumes::StaticVolumes;
+use stead_backup_restic::{Access, Member};
 use stead_client::Client;
 use stead_control::facts::list;
 use stead_control::names::{CLAIM, NODE, SET_BACKUP, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME, VOLUMES_DIRECTORY};
@@ -26,9 +28,10 @@ use stead_transfer::protocol::{Fetch, Order};
 use stead_transfer_io::session::Session;
 
 use super::MANAGER;
-use super::stored::Stored;
 use crate::commands::backup;
 use crate::commands::backup::repository::during;
+use crate::commands::catalog::assembly::Assembly;
+use crate::commands::catalog::entry::Holder;
 
 pub struct Directories<'a> {
     client: Client<'a>,
@@ -48,6 +51,8 @@ pub struct Directory {
     pub name: String,
     pub path: PathBuf,
     is_installed: Cell<bool>,
+    /// Otherwise the session with its node has it.
+    is_unpacked_here: bool,
 }
 
 /// A node that can fetch directories.
@@ -82,7 +87,7 @@ impl<'a> Directories<'a> {
         let unpacked = self.workspace.beside_volume(node, &name)?.join(&name);
         self.unpacked.insert(
             name_of(member).to_owned(),
-            Directory { node: node.clone(), name, path, is_installed: false.into() },
+            Directory { node: node.clone(), name, path, is_unpacked_here: true, is_installed: false.into() },
         );
         Ok(unpacked)
     }
@@ -92,9 +97,37 @@ impl<'a> Directories<'a> {
         self.workspace.directory().join(stead_backup_restic::RECORD)
     }
 
+    /// Reads each of these volumes from the backup that the plan has chosen for it.
+    pub fn fetch(&mut self, assembly: &Assembly, manifest: &Manifest, needed: &BTreeSet<String>) -> Result<()> {
+        for entry in &assembly.catalog.entries {
+            let is_wanted = |volume: &&Volume| {
+                needed.contains(&volume.name) && volume.member.is_some() && assembly.comes_from(&volume.name, entry)
+            };
+            let volumes: Vec<&Volume> = manifest.volumes.iter().filter(is_wanted).collect();
+            match &entry.holder {
+                _ if volumes.is_empty() => {}
+                Holder::Repository { access, backup } => self.download(access, &backup.id, &volumes)?,
+                archive => self.unpack(archive, volumes)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn unpack(&mut self, archive: &Holder, volumes: Vec<&Volume>) -> Result<()> {
+        let (statics, provisioned) = volumes.into_iter().cloned().partition(|volume| volume.path.is_some());
+        let mut statics = StaticVolumes::of(&Manifest::new(true, statics), crate::terminal::out::complaint);
+        let mut members = statics.members()?;
+        for volume in provisioned {
+            let path = self.place(&manifest::member(volume.home().unwrap_or_default(), &volume.name))?;
+            members.push(Member { name: volume.member.unwrap_or_default(), path, stamps: None });
+        }
+        archive.read(members)?;
+        statics.finish()
+    }
+
     /// Has each volume's old node read it from the repository. The volumes of a node that is gone go to one of the
     /// others, together.
-    pub fn fetch(&mut self, stored: &Stored, needed: &BTreeSet<String>) -> Result<()> {
+    fn download(&mut self, access: &Access, backup: &str, volumes: &[&Volume]) -> Result<()> {
         let usable = |node: Value| {
             let notes = Some(&node["metadata"]["annotations"])
                 .filter(|notes| is_ready(&node) && notes[TRANSFERS].is_string())?;
@@ -104,7 +137,7 @@ impl<'a> Directories<'a> {
         };
         let nodes: BTreeMap<String, Target> = self.client.objects(NODE, "")?.into_iter().filter_map(usable).collect();
         let mut shares = BTreeMap::<&str, Vec<&Volume>>::new();
-        for volume in stored.contents.manifest.volumes.iter().filter(|volume| needed.contains(&volume.name)) {
+        for volume in volumes {
             volume.home().into_iter().for_each(|home| shares.entry(home).or_default().push(volume));
         }
         for (_, volumes) in shares.extract_if(.., |home, _| !nodes.contains_key(*home)).collect::<Vec<_>>() {
@@ -116,29 +149,39 @@ impl<'a> Directories<'a> {
             let heir = nodes.keys().min_by_key(rank).context("no node is ready")?;
             shares.entry(heir).or_default().extend(volumes);
         }
+        let busy: Vec<&str> = shares.keys().copied().collect();
         for (node, volumes) in shares {
             let (statics, provisioned): (Vec<Volume>, Vec<Volume>) =
                 volumes.into_iter().cloned().partition(|volume| volume.path.is_some());
             let mut directories = BTreeMap::new();
-            let mut session = Session::of_command(self.client.data_dir, node)?;
+            let mut session = match self.sessions.remove(node) {
+                Some(session) => session.into_inner(),
+                None => Session::of_command(self.client.data_dir, node)?,
+            };
             for volume in provisioned {
                 let member = volume.member.unwrap_or_default();
-                let name = new_name(&member, node, &nodes[node].disks)?;
+                let name = new_name(
+                    if member.starts_with(manifest::STATIC) { &member } else { &volume.name },
+                    node,
+                    &nodes[node].disks,
+                )?;
                 let path = disks::path_of(&nodes[node].volumes, &name);
                 directories.insert(member, name.clone());
-                self.unpacked
-                    .insert(volume.name, Directory { node: node.into(), path, name, is_installed: false.into() });
+                self.unpacked.insert(
+                    volume.name,
+                    Directory { node: node.into(), path, name, is_unpacked_here: false, is_installed: false.into() },
+                );
             }
             session.send(Order::Fetch(Fetch {
-                access: stored.access.clone(),
-                backup: stored.id.clone(),
+                access: access.clone(),
+                backup: backup.into(),
                 node: node.into(),
                 directories,
                 statics,
             }))?;
             self.sessions.insert(node.into(), session.into());
         }
-        for (node, session) in &mut self.sessions {
+        for (node, session) in self.sessions.iter_mut().filter(|(node, _)| busy.contains(&node.as_str())) {
             during(&format!("reading volumes on {node}"), |watcher| session.get_mut().receive(watcher))
                 .with_context(|| format!("node {node}"))?;
         }
@@ -154,8 +197,8 @@ impl<'a> Directories<'a> {
         object["metadata"]["labels"][RESTORED_FOR] = json!(self.namespace);
         object["metadata"]["annotations"][DIRECTORY_MADE] = json!("false");
         self.client.create_object(kind, &object, MANAGER)?;
-        let Directory { node, name, path, is_installed } = directory;
-        match self.sessions.get(node) {
+        let Directory { node, name, path, is_installed, is_unpacked_here } = directory;
+        match self.sessions.get(node).filter(|_| !is_unpacked_here) {
             _ if is_installed.get() => {}
             Some(session) => {
                 session
@@ -230,6 +273,6 @@ fn new_name(member: &str, node: &str, offered: &Sizes) -> Result<String> {
     Ok(disks::name_on(format!("{kind}-{}", workspace::new_uuid()?), disk))
 }
 
-fn is_ready(node: &Value) -> bool {
+pub fn is_ready(node: &Value) -> bool {
     list(&node["status"]["conditions"]).iter().any(|one| one["type"] == "Ready" && one["status"] == "True")
 }

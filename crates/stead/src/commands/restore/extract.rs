@@ -33,15 +33,7 @@ pub fn run(asked: &Backup, source: &Path) -> Result<()> {
         backup: asked.backup.clone(),
         credentials: asked.credentials.clone(),
         of_cluster: asked.of_cluster.clone(),
-        selector: None,
-        into_namespace: None,
-        claim: None,
-        into_claim: None,
-        overwrite: false,
-        volume_disk: None,
-        machines_lost: false,
-        keep_volumes: false,
-        is_for_recovery: false,
+        ..Restore::default()
     };
     let to = asked.to.as_deref().filter(|to| url_in(to).is_none()).context("--to has to name a directory")?;
     DirBuilder::new().mode(0o700).create(to).with_context(|| format!("make the new directory {}", to.display()))?;

@@ -22,6 +22,7 @@ use stead_kinds::persistentvolume::identity::{self, Identity, Record, State};
 use stead_kinds::persistentvolume::moves::SEALED;
 use stead_kinds::persistentvolume::replicas::{PeerState, RECORD, REPLICATED, Replicas};
 use stead_kinds::persistentvolume::{COPY_FROM, SHARED_FROM, directory};
+use stead_planner::selection::Objects;
 use stead_store_disk::exported;
 
 use crate::commands::backup::identity::Renewal;
@@ -39,11 +40,29 @@ pub struct Changes {
     pub is_new_machine: bool,
     /// Whether the original is known to be lost, so that its schedules go on.
     pub takes_over: bool,
+    /// The nodes of other machines with volumes. One that is younger than the cluster's backup has no object there.
+    pub other_homes: BTreeSet<String>,
+    /// The cluster that is lost. Its last backup of all objects may be one of an ancestor.
+    pub predecessor: Option<stead_backup_restic::Identity>,
+}
+
+/// Makes the file have these objects, some of which are newer than its revision.
+pub fn replace(file: &Path, objects: &Objects) -> Result<()> {
+    let mut head: Value =
+        serde_json::from_str(&BufReader::new(File::open(file)?).lines().next().transpose()?.unwrap_or_default())?;
+    let revisions = objects.values().filter_map(|object| object["metadata"]["resourceVersion"].as_str()?.parse().ok());
+    head["revision"] = json!(head["revision"].as_u64().max(revisions.max()));
+    let mut out = BufWriter::new(File::create(file)?);
+    writeln!(out, "{head}")?;
+    for (key, object) in objects {
+        exported::write_object(&mut out, key, &object.to_bytes())?;
+    }
+    Ok(out.flush()?)
 }
 
 pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
     let lines = || File::open(file).map(|file| BufReader::new(file).lines());
-    let mut joined = BTreeSet::new();
+    let mut joined = changes.other_homes.clone();
     for line in lines()?.skip(1).take_while(|_| changes.is_new_machine) {
         let (key, json) = exported::object_of(&line?)?;
         if key.kind == NODE && changes.heir.as_deref() != Some(&key.name) {
@@ -77,6 +96,10 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
         };
         if let Some(mut value) = adapted(&key, serde_json::from_slice(&json)?, changes, &lost) {
             if let Some(renewal) = renewal.as_ref().filter(|_| key == cluster::key()) {
+                if let Some(lost) = &changes.predecessor {
+                    value["metadata"]["annotations"][cluster::ID] = json!(lost.id);
+                    value["metadata"]["annotations"][cluster::ANCESTORS] = json!(lost.ancestors.join(","));
+                }
                 renewal.apply(&mut value);
                 if changes.takes_over {
                     put(&mut value["metadata"]["annotations"], cluster::SUSPENDED_SINCE, None);
@@ -195,6 +218,9 @@ fn adapt_volume(volume: &mut Value, place: Option<&PathBuf>, heir: Option<&str>,
     let Some(annotations) = volume["metadata"].get_mut("annotations") else { return };
     for name in [SEALED, identity::ADOPT, identity::NOTICE] {
         put(annotations, name, None);
+    }
+    if place.is_some() {
+        put(annotations, directory::RESTORING, None);
     }
     if is_lost(&annotations[COPY_FROM]) {
         annotations[COPY_FROM] = json!(heir);

@@ -13,7 +13,7 @@ use stead_client::Client;
 use stead_control::facts::list;
 use stead_control::names::CLAIM;
 use stead_json::{Value, json};
-use stead_kinds::defaulting::put_list;
+use stead_kinds::defaulting::{put, put_list};
 
 use super::selection::{Objects, fresh, is_built_in};
 
@@ -71,6 +71,7 @@ impl<'a> Owners<'a> {
     /// The object as it is to be created now.
     pub fn fresh(&self, key: &Key, old: &Value) -> Result<Value> {
         let mut new = fresh(key.kind, old);
+        put(&mut new["metadata"], "managedFields", old["metadata"].get("managedFields").cloned());
         let existing = self.existing(key, old)?;
         if existing.len() < references(key, old).count() {
             new["metadata"]["annotations"][AWAITS_OWNERS] = json!("true");

@@ -15,15 +15,17 @@ use stead_cli::flags::Restore;
 use stead_client::Client;
 use stead_control::names::{CLAIM, CONFIG_MAP, EVENT, NAMESPACE, SECRET, SERVICE_ACCOUNT};
 use stead_json::{Value, json};
+use stead_planner::claims::{claims_in, key_of};
+use stead_planner::target::Target;
 
 use super::claims::{self, Source};
 use super::creation::CREATED;
 use super::directories::Directories;
 use super::owners::Owners;
 use super::selection::{self, Objects, Selection, fresh, is_copy};
-use super::stored::Stored;
 use super::{MANAGER, accounts, creation, definitions, renaming, snapshots};
 use crate::commands::backup::repository;
+use crate::commands::catalog::{Catalog, Query};
 use crate::commands::volume::copies;
 use crate::commands::volume::copies::Kind;
 use crate::complain;
@@ -50,10 +52,16 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
     let needed = |backup: &Contents| select(backup)?.needed_directories(backup);
     let (backup, statics) = match repository::url_in(&asked.file) {
         Some(url) => {
-            let mut stored = Stored::open(asked, url, &directories.scratch())?;
-            stored.contents = renamed(&stored.contents);
-            directories.fetch(&stored, &needed(&stored.contents)?)?;
-            (stored.contents, None)
+            let catalog =
+                Catalog::of_repository(Query::of(asked, Target::namespace(original), &directories.scratch()), url)?;
+            if catalog.entries.is_empty() {
+                catalog.require_base(url)?;
+            }
+            let assembly = catalog.assemble();
+            assembly.announce();
+            let contents = renamed(&assembly.contents);
+            directories.fetch(&assembly, &contents.manifest, &needed(&contents)?)?;
+            (contents, None)
         }
         None => {
             let mut archive = Archive::open(&asked.file, Some(original), None)?;
@@ -77,10 +85,14 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
     statics.map_or(Ok(()), StaticVolumes::finish)?;
     part.create(&backup, &directories, namespace).inspect_err(|_| drop(directories.delete_leftovers()))?;
     part.name_orphans();
+    ensure!(
+        part.restores_anything()?,
+        "nothing was restored, because nothing of this backup is missing; `stead restore ns/{original}` also replaces data"
+    );
     Ok(())
 }
 
-struct Part<'a> {
+pub struct Part<'a> {
     client: Client<'a>,
     objects: Objects,
     derived: Vec<Key>,
@@ -88,13 +100,55 @@ struct Part<'a> {
 }
 
 impl<'a> Part<'a> {
-    fn select(client: Client<'a>, backup: &Contents, namespace: &str, labels: &LabelSelector) -> Result<Part<'a>> {
+    pub fn select(client: Client<'a>, backup: &Contents, namespace: &str, labels: &LabelSelector) -> Result<Part<'a>> {
         let original = backup.renamed_from.as_deref().unwrap_or(namespace);
         let Selection { chosen: objects, derived } = selection::select(&backup.objects, namespace, labels);
         ensure!(
             !objects.is_empty(),
             "the backup has nothing like that in namespace {original}; an older backup may have it"
         );
+        let part = Part { derived, ..Part::of(client, backup, objects)? };
+        part.require_one_moment(backup)?;
+        Ok(part)
+    }
+
+    /// A pod must not get a claim of the backup beside one that has lived on.
+    fn require_one_moment(&self, backup: &Contents) -> Result<()> {
+        let claims = claims_in(&backup.objects);
+        let has_source = |name: &str, wanted: Source| matches!(self.sources.get(&key_of(name)), Some(Ok(source)) if *source == wanted);
+        let restored = BTreeSet::from_iter(
+            claims.iter().filter(|(name, _)| has_source(name, Source::Archive)).map(|(_, claim)| &claim.group),
+        );
+        for (name, claim) in
+            claims.iter().filter(|(name, claim)| has_source(name, Source::Itself) && restored.contains(&claim.group))
+        {
+            let key = key_of(name);
+            ensure!(
+                !self.has_lived_on(&key, &backup.objects[&key])?,
+                "claim {name} has newer data than the missing claim of its pod; `stead restore {}` takes both to one moment",
+                claim.application.arguments()
+            );
+        }
+        Ok(())
+    }
+
+    /// Whether it is the very object of the backup, and not one that an earlier run has created.
+    fn has_lived_on(&self, key: &Key, old: &Value) -> Result<bool> {
+        Ok(self.client.object_like(key, old)?.is_some_and(|now| now["metadata"]["uid"] == old["metadata"]["uid"]))
+    }
+
+    /// Whether this run or an earlier one has anything to bring back.
+    fn restores_anything(&self) -> Result<bool> {
+        for (key, old) in self.objects.iter().filter(|(key, _)| !["default", "kube-root-ca.crt"].contains(&&*key.name))
+        {
+            if selection::reason_to_leave_out(key.kind, old).is_none() && !self.has_lived_on(key, old)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    pub fn of(client: Client<'a>, backup: &Contents, objects: Objects) -> Result<Part<'a>> {
         let claims = objects.iter().filter(|(key, _)| key.kind == CLAIM);
         let sources: BTreeMap<Key, _> =
             claims.map(|(key, claim)| (key.clone(), claims::source(client, backup, key, claim))).collect();
@@ -108,10 +162,10 @@ impl<'a> Part<'a> {
             "the backup was made without --volumes: these claims would start empty: {}",
             lacking.join(", ")
         );
-        Ok(Part { client, objects, derived, sources })
+        Ok(Part { client, objects, derived: Vec::new(), sources })
     }
 
-    fn needed_directories(&self, backup: &Contents) -> Result<BTreeSet<String>> {
+    pub fn needed_directories(&self, backup: &Contents) -> Result<BTreeSet<String>> {
         let mut needed = BTreeSet::new();
         for (key, object) in &self.objects {
             if let Some(Ok(Source::Archive | Source::OldVolume)) = self.sources.get(key) {
@@ -128,7 +182,7 @@ impl<'a> Part<'a> {
         Ok(needed)
     }
 
-    fn create(&self, backup: &Contents, directories: &Directories, namespace: &str) -> Result<()> {
+    pub fn create(&self, backup: &Contents, directories: &Directories, namespace: &str) -> Result<()> {
         if let Some(object) = backup.objects.get(&Key::new(NAMESPACE, "", namespace)) {
             self.client.create_object(NAMESPACE, &fresh(NAMESPACE, object), MANAGER)?;
         }
@@ -158,7 +212,7 @@ impl<'a> Part<'a> {
         let mut others: Vec<_> = self.objects.iter().filter(|(key, object)| is_other(key.kind, object)).collect();
         others.sort_by_key(|(key, _)| depths[key]);
         refused += report(others, create);
-        refused += report(&self.objects, |key, object| {
+        refused += report(backup.objects.iter().filter(|(key, _)| *key.namespace == *namespace), |key, object| {
             Ok(owners.adopt(key, object)?.then(|| "lacks an owner that it had, which does not exist".into()))
         });
         self.name_the_rest(backup, namespace);

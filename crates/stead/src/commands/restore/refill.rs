@@ -7,19 +7,21 @@ use anyhow::{Context, Result, ensure};
 use stead_api::{Key, Quantity};
 use stead_cli::flags::Restore;
 use stead_client::Client;
-use stead_control::names::{CLAIM, VOLUME};
+use stead_control::names::{CLAIM, NODE, VOLUME};
 use stead_host::workspace;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::ENFORCE_SIZE;
 use stead_kinds::persistentvolume::directory::DIRECTORY_MADE;
+use stead_planner::claims::{RESTORED, Restored, name_of};
 use stead_transfer::protocol::{Fetch, Order, Refill};
 use stead_transfer_io::refill::require_plain_directory;
 use stead_transfer_io::session::Session;
 
-use super::claim_data::{ClaimData, Holder};
+use super::claim_data::{ClaimData, Reader};
 use super::claims::volume_key;
 use crate::commands::backup;
 use crate::commands::backup::repository::during;
+use crate::commands::catalog::local::Snapshot;
 use crate::complain;
 
 /// On a volume: when `stead restore --claim` has last replaced its files.
@@ -29,51 +31,131 @@ pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
     let client = Client::new(&asked.cluster.data_dir);
     let into_namespace = asked.into_namespace.as_deref().unwrap_or(namespace);
     let target = Key::new(CLAIM, into_namespace, asked.into_claim.as_deref().unwrap_or(name));
-    let shown = format!("claim {into_namespace}/{}", target.name);
     let workspace = backup::workspace_with_server(client.data_dir)?;
-    let claim = client.object(&target)?.with_context(|| format!("{shown} does not exist"))?;
-    ensure!(claim["status"]["phase"] == "Bound", "{shown} has no volume yet; it gets one with its first pod");
-    let key = volume_key(&claim);
-    let value = client.object(&key)?.with_context(|| format!("{shown} has lost its volume"))?;
-    let objects = stead_backup_format::inventory::snapshot_of(&[(VOLUME.into(), value.clone())])?;
-    let volume = objects.get(&key).context("its volume is malformed")?;
-    require_plain_directory(volume).context(shown.clone())?;
-    let node = stead_node::node_of_directory(volume).context("its volume has no node")?;
-    let claim_uid = claim["metadata"]["uid"].as_str().unwrap_or_default().into();
-    let refill = Refill { node: node.clone(), volume: key.name.to_string(), claim_uid, may_overwrite: asked.overwrite };
-
-    let mut session = Session::of_command(client.data_dir, &node)?;
-    session.send(Order::CheckRefill(refill.clone()))?;
+    let receiver = Receiver::find(client, &target)?;
+    let node = &receiver.order.node;
+    let mut session = Session::of_command(client.data_dir, node)?;
+    session.send(Order::CheckRefill(Refill { may_overwrite: asked.overwrite, ..receiver.order.clone() }))?;
     let answer =
         session.channel()?.frame().with_context(|| format!("node {node} is out of reach or has an earlier release"))?;
-    session.answer_in(answer).context(shown.clone())?;
+    session.answer_in(answer).with_context(|| receiver.shown())?;
 
     let record = workspace.directory().join(stead_backup_restic::RECORD);
-    let data = ClaimData::find(asked, &Key::new(CLAIM, namespace, name), &record)?;
-    require_fit(&data, &value).context(shown.clone())?;
-    let unpacked_in = if let Holder::Repository(stored) = data.holder {
-        let directories = [(data.member, refill.volume.clone())].into();
-        let fetch = Fetch { access: stored.access, backup: stored.id, node, directories, statics: Vec::new() };
-        during("reading the backup", |watcher| session.call(Order::Fetch(fetch), watcher))?;
-        None
-    } else {
-        let is_here = workspace::node_names(client.data_dir).contains(&node);
-        ensure!(is_here, "{shown} is on node {node}; only a repository can give data to another machine");
-        data.read(&workspace.beside_volume(&node, &refill.volume)?.join(&refill.volume), &[])?;
-        Some(workspace.name().to_owned())
-    };
-    session.call(Order::Refill { refill, workspace: unpacked_in }, &mut |_| Ok(())).context(shown.clone())?;
-    // A change of the object has its node record the new generation at once, so that the next backup has it.
-    let annotations = json!({DIRECTORY_MADE: "true", LAST_RESTORE: stead_io::clock::now()});
-    client.patch_object(&key, &json!({"metadata": {"annotations": annotations}}))?;
-    complain!("{shown} has the data of the backup");
+    let source = Key::new(CLAIM, namespace, name);
+    let mut data = ClaimData::find(asked, &source, &record)?;
+    // No backup of the target's own name has this data.
+    if source != target {
+        data.time = None;
+    }
+    receiver.require_fit(client, &data)?;
+    receiver.refill(client, receiver.fetch(client, data)?, asked.overwrite)?;
+    complain!("{} has the data of the backup", receiver.shown());
     Ok(())
 }
 
+/// A claim that is to get other files.
+pub struct Receiver {
+    pub claim: Key,
+    pub volume_key: Key,
+    pub volume: Value,
+    order: Refill,
+}
+
+/// Data that waits beside its volume. It is removed when this is dropped.
+pub struct Fetched {
+    session: Session,
+    workspace: Option<workspace::Workspace>,
+    time: Option<jiff::Timestamp>,
+}
+
+impl Receiver {
+    pub fn find(client: Client, target: &Key) -> Result<Receiver> {
+        let shown = format!("claim {}", name_of(target));
+        let claim = client.object(target)?.with_context(|| format!("{shown} does not exist"))?;
+        ensure!(claim["status"]["phase"] == "Bound", "{shown} has no volume yet; it gets one with its first pod");
+        // Its pod is all that keeps it.
+        ensure!(
+            claim["metadata"]["deletionTimestamp"].is_null(),
+            "{shown} is being deleted, and goes with its pod: back it up if you need today's data, delete the pod, and run this again"
+        );
+        let key = volume_key(&claim);
+        let value = client.object(&key)?.with_context(|| format!("{shown} has lost its volume"))?;
+        let objects = stead_backup_format::inventory::snapshot_of(&[(VOLUME.into(), value.clone())])?;
+        let volume = objects.get(&key).context("its volume is malformed")?;
+        require_plain_directory(volume).context(shown.clone())?;
+        let node = stead_node::node_of_directory(volume).context("its volume has no node")?;
+        ensure!(
+            client.object(&Key::new(NODE, "", &node))?.is_some_and(|node| super::directories::is_ready(&node)),
+            "{shown} is on node {node}, which is out of reach; if that is lost, run `stead recover` first"
+        );
+        let claim_uid = claim["metadata"]["uid"].as_str().unwrap_or_default().into();
+        let order = Refill { node, volume: key.name.to_string(), claim_uid, may_overwrite: false };
+        Ok(Receiver { claim: target.clone(), volume_key: key, volume: value, order })
+    }
+
+    fn shown(&self) -> String {
+        format!("claim {}", name_of(&self.claim))
+    }
+
+    pub fn require_fit(&self, client: Client, data: &ClaimData) -> Result<()> {
+        let node = &self.order.node;
+        let own = workspace::node_names(client.data_dir);
+        let shown = self.shown();
+        match &data.reader {
+            Reader::Repository { .. } => {}
+            Reader::Archive(_) => ensure!(
+                own.contains(node),
+                "{shown} is on node {node}; only a repository can give data to another machine"
+            ),
+            Reader::Snapshot(Snapshot { node: holder, .. }) => ensure!(
+                holder == node || own.contains(holder) && own.contains(node),
+                "the snapshot of {shown} is on another machine; run `stead volume move {} --to {holder}` first",
+                name_of(&self.claim)
+            ),
+        }
+        require_fit(data, &self.volume).context(shown)
+    }
+
+    pub fn fetch(&self, client: Client, data: ClaimData) -> Result<Fetched> {
+        let Refill { node, volume, .. } = self.order.clone();
+        let mut fetched =
+            Fetched { session: Session::of_command(client.data_dir, &node)?, workspace: None, time: data.time };
+        let order = match data.reader {
+            Reader::Repository { access, backup } => {
+                let directories = [(data.member, volume)].into();
+                Order::Fetch(Fetch { access: *access, backup, node, directories, statics: Vec::new() })
+            }
+            Reader::Snapshot(source) => {
+                Order::FetchSnapshot { holder: source.node, snapshot: source.directory, node, directory: volume }
+            }
+            Reader::Archive(_) => {
+                let workspace = fetched.workspace.insert(backup::workspace_with_server(client.data_dir)?);
+                data.read(&workspace.beside_volume(&node, &volume)?.join(&volume), &[])?;
+                return Ok(fetched);
+            }
+        };
+        during("reading the backup", |watcher| fetched.session.call(order, watcher)).with_context(|| self.shown())?;
+        Ok(fetched)
+    }
+
+    pub fn refill(&self, client: Client, mut data: Fetched, may_overwrite: bool) -> Result<()> {
+        let refill = Refill { may_overwrite, ..self.order.clone() };
+        let workspace = data.workspace.as_ref().map(|workspace| workspace.name().to_owned());
+        data.session.call(Order::Refill { refill, workspace }, &mut |_| Ok(())).with_context(|| self.shown())?;
+        let now = stead_io::clock::now();
+        // A change of the object has its node record the new generation at once, so that the next backup has it.
+        let annotations = json!({DIRECTORY_MADE: "true", LAST_RESTORE: now});
+        client.patch_object(&self.volume_key, &json!({"metadata": {"annotations": annotations}}))?;
+        let restored = data.time.map(|to| Restored { to, at: now }.to_string());
+        client.patch_object(&self.claim, &json!({"metadata": {"annotations": {RESTORED: restored}}}))
+    }
+}
+
 fn require_fit(data: &ClaimData, volume: &Value) -> Result<()> {
-    ensure!(data.is_block == (volume["spec"]["volumeMode"] == "Block"), "it has another volumeMode than in the backup");
+    let is_block = volume["spec"]["volumeMode"] == "Block";
+    ensure!(data.is_block != Some(!is_block), "it has another volumeMode than in the backup");
     let bytes = |size: &Value| Quantity::from_value(size).map_or(0, |size| size.value());
-    let is_limited = data.is_block || volume["metadata"]["annotations"][ENFORCE_SIZE].is_string();
+    let is_limited = is_block || volume["metadata"]["annotations"][ENFORCE_SIZE].is_string();
     ensure!(
         !is_limited || bytes(&data.size) <= bytes(&volume["spec"]["capacity"]["storage"]),
         "it is smaller than the claim in the backup; enlarge it to {}",
