@@ -15,6 +15,10 @@ pub struct Findings {
     pub snapshot: Option<Saved>,
     /// The newest backup of the cluster.
     pub backup: Option<Saved>,
+    /// For an empty machine: what each application loses that comes from another backup than that.
+    pub applications: Vec<String>,
+    /// What the choice of backups has passed over or doubts.
+    pub remarks: Vec<String>,
     /// Another server that takes writes.
     pub working_server: Option<WorkingServer>,
     /// Whether the cluster runs, or ran, its own etcd.
@@ -80,8 +84,10 @@ pub struct Volume {
     pub is_missing: bool,
     /// Another node that has a directory of it.
     pub copy_on: Option<String>,
-    /// The newest backup that has it.
+    /// The backup that `stead_planner` has chosen for it.
     pub backup: Option<Saved>,
+    /// The intact claims of its pod, which have to go back to that backup too.
+    pub along: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -105,7 +111,6 @@ pub struct Saved {
     /// Only a backup in a repository has one.
     pub id: Option<String>,
     pub time: Timestamp,
-    pub is_incomplete: bool,
 }
 
 impl fmt::Display for Saved {

@@ -1,7 +1,8 @@
 //! Chooses the steps that lose least.
 //!
 //! Guarantees: no step begins a timeline while another server takes writes. A machine that answers is never given up,
-//! and one that is on only if the user names it. Only a volume that no remaining machine has is restored (Intact).
+//! and one that is on only if the user names it. Only a volume that no remaining machine has is restored (Intact), and
+//! with it the other claims of its pod, whose files are kept.
 
 #[cfg(test)]
 mod tests;
@@ -12,8 +13,6 @@ use crate::findings::{Findings, Here, Machine, Reach, Saved, Volume, VolumeKind}
 use crate::step::{Step, VolumeRestore};
 
 const NAME_A_BACKUP: &str = "name a repository or an archive with --from";
-const ONLY_SETS: &str =
-    "If `stead backup --list` shows only sets, start a new cluster and create a SetRestore for each";
 
 /// The flags of the command.
 #[derive(Clone, Debug, Default)]
@@ -56,6 +55,7 @@ pub fn plan(found: &Findings, wishes: &Wishes) -> Plan {
             }
         }
     }
+    planner.plan.remarks.extend_from_slice(&found.remarks);
     planner.plan
 }
 
@@ -196,11 +196,13 @@ impl<'a> Planner<'a> {
         {
             return Ok(Step::RestoreSnapshot(snapshot.clone()));
         }
-        let backup =
-            backup.clone().ok_or(format!("no backup of the cluster was found; {NAME_A_BACKUP}. {ONLY_SETS}"))?;
-        if backup.is_incomplete && *here == Here::Empty {
-            self.plan.remarks.push("that backup lacks volumes; a second plan takes them from earlier ones".into());
-        }
+        let applications = self.found.applications.clone();
+        let Some(backup) = backup.clone() else {
+            if applications.is_empty() {
+                return Err(format!("no backup of the cluster was found; {NAME_A_BACKUP}"));
+            }
+            return Ok(Step::RebuildSite { applications });
+        };
         if *here != Here::Empty {
             return Ok(Step::RestoreObjects(backup));
         }
@@ -211,7 +213,7 @@ impl<'a> Planner<'a> {
             );
         }
         // An archive has the volumes of one machine only.
-        Ok(Step::RestoreSite { are_machines_lost: are_all_lost && backup.id.is_some(), backup })
+        Ok(Step::RestoreSite { are_machines_lost: are_all_lost && backup.id.is_some(), backup, applications })
     }
 
     fn give_up_machines(&mut self) {
@@ -242,8 +244,8 @@ impl<'a> Planner<'a> {
                 )
             }
             (VolumeKind::Replicated { .. } | VolumeKind::Static, ..) => format!(
-                "is static or has lost both replicas: scale its workload to 0, delete the claim and volume {name}, and \
-                 run `stead restore BACKUP -n {namespace}`"
+                "is static or has lost both replicas: delete its workload with --cascade=orphan, then its pod, the claim \
+                 and volume {name}, and run `stead restore BACKUP -n {namespace}`"
             ),
             // If the claim outlasts its Node, the policy has found no source.
             (VolumeKind::Replaced(policy), ..) if self.machine(node).is_some() && !volume.is_missing => {
@@ -268,6 +270,7 @@ impl<'a> Planner<'a> {
                         from: node.clone(),
                         onto: onto.into(),
                         backup: backup.clone(),
+                        along: volume.along.clone(),
                     }));
                 }
             },

@@ -19,6 +19,11 @@ pub enum Step {
     RestoreSite {
         backup: Saved,
         are_machines_lost: bool,
+        applications: Vec<String>,
+    },
+    /// Starts a new cluster, and restores the applications that have backups of their own.
+    RebuildSite {
+        applications: Vec<String>,
     },
     GiveUp {
         node: String,
@@ -34,6 +39,7 @@ pub struct VolumeRestore {
     pub from: String,
     pub onto: String,
     pub backup: Saved,
+    pub along: Vec<String>,
 }
 
 impl Step {
@@ -52,9 +58,26 @@ impl Step {
             Step::RestoreSnapshot(saved) | Step::RestoreObjects(saved) => {
                 format!("changes of objects since {:.0}; the volumes stay as they are", saved.time)
             }
-            Step::RestoreSite { backup, .. } => {
-                format!("changes of objects and of the restored volumes since {:.0}, and loaded images", backup.time)
+            Step::RestoreSite { backup, applications, .. } => {
+                let but = if applications.is_empty() { "" } else { "; but" };
+                let all = format!(
+                    "changes of objects and of the restored volumes since {:.0}, and loaded images{but}",
+                    backup.time
+                );
+                return [&[all], &applications[..]].concat();
             }
+            Step::RebuildSite { applications } => {
+                return [
+                    &["the cluster's keys and settings, and all applications but these".into()],
+                    &applications[..],
+                ]
+                .concat();
+            }
+            Step::RestoreVolume(VolumeRestore { along, backup, .. }) if !along.is_empty() => format!(
+                "what was written since {:.0}, also to {} of the same pod, whose files are kept as a snapshot",
+                backup.time,
+                along.join(" and ")
+            ),
             Step::GiveUp { .. } => "its pods without a controller; its disk is not touched".into(),
             Step::RestoreVolume(restore) => format!("what was written to it since {:.0}", restore.backup.time),
         };
@@ -72,10 +95,11 @@ impl fmt::Display for Step {
             Step::RestoreSnapshot(saved) | Step::RestoreObjects(saved) => {
                 write!(f, "run the cluster on this server alone, with the objects of {saved}")
             }
-            Step::RestoreSite { backup, are_machines_lost: true } => {
+            Step::RestoreSite { backup, are_machines_lost: true, .. } => {
                 write!(f, "restore the cluster with the volumes of all machines here, from {backup}")
             }
             Step::RestoreSite { backup, .. } => write!(f, "restore the server with its volumes here, from {backup}"),
+            Step::RebuildSite { .. } => f.write_str("start a new cluster here, and restore the applications into it"),
             Step::GiveUp { node, .. } => write!(f, "delete node {node}, so that its pods start elsewhere"),
             Step::RestoreVolume(VolumeRestore { claim, onto, backup, .. }) => {
                 write!(f, "restore claim {claim} on node {onto}, from {backup}")

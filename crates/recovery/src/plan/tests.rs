@@ -5,12 +5,7 @@ use crate::findings::WorkingServer;
 use Reach::{Answers, Idle, Silent};
 
 fn saved(second: i64) -> Option<Saved> {
-    Some(Saved {
-        place: "s3://b".into(),
-        id: Some("1".into()),
-        time: jiff::Timestamp::from_second(second).ok()?,
-        is_incomplete: false,
-    })
+    Some(Saved { place: "s3://b".into(), id: Some("1".into()), time: jiff::Timestamp::from_second(second).ok()? })
 }
 
 /// This is server a. Each machine has a volume of its name.

@@ -4,11 +4,12 @@
 //! the objects back it looks again, and asks again unless the user has already agreed to all further steps. The
 //! command that it prints agrees only to the steps above it.
 
-pub mod catalog;
+mod backups;
 mod look;
 pub mod lost_volumes;
 pub mod objects;
 mod show;
+mod site;
 mod steps;
 
 use std::fs::File;
@@ -29,6 +30,7 @@ const NONE_LOST: &str = "none";
 
 pub fn run(mut asked: Recover) -> Result<()> {
     asked.cluster.data_dir = std::path::absolute(&asked.cluster.data_dir)?;
+    asked.from = asked.from.map(|place| super::restore::arguments::place(&place, &asked.cluster.data_dir));
     let dir = &asked.cluster.data_dir;
     rights::check(dir)?;
     // The restore onto an empty machine has a lock of its own.
@@ -37,6 +39,7 @@ pub fn run(mut asked: Recover) -> Result<()> {
     let mut wishes = wishes_of(&asked)?;
     let mut agreed = Vec::new();
     let mut taken = Vec::new();
+    let mut left_over = Vec::new();
     loop {
         let look = Look::take(&asked, &wishes)?;
         if !taken.is_empty() {
@@ -48,7 +51,9 @@ pub fn run(mut asked: Recover) -> Result<()> {
                 lost.retain(|name| look.found.machines.iter().any(|machine| machine.name == *name && !machine.is_own));
             }
         }
-        let plan = plan(&look.found, &wishes);
+        let mut plan = plan(&look.found, &wishes);
+        left_over.extend_from_slice(&look.obstacles);
+        plan.obstacles.extend_from_slice(&left_over);
         if taken.is_empty() || plan.steps.iter().any(|step| !agreed.contains(step)) {
             show::findings(&look);
             if taken.is_empty() && is_plain_call_of_script(&asked) && steps::go_on_as_scripts_expect(&asked, &look)? {
@@ -94,11 +99,7 @@ fn is_agreed(asked: &Recover, plan: &Plan) -> Result<bool> {
     if plan.steps.is_empty() {
         return Ok(false);
     }
-    let is_other_plan = asked.plan.as_ref().is_some_and(|id| *id != show::id_of(plan));
-    if is_other_plan {
-        tell!("This is not the plan that --plan names.");
-    }
-    Consent::of(asked.yes && !is_other_plan).ask("Take these steps?")
+    Consent::for_plan(asked.yes, asked.plan.as_deref(), &show::id_of(plan)).ask("Take these steps?")
 }
 
 fn end_without_steps(asked: &Recover, look: &Look, wishes: &Wishes, plan: &Plan) -> Result<()> {

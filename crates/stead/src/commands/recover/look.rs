@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::Result;
+use stead_backup_restic::RECORD;
 use stead_cli::flags::Recover;
 use stead_client::Client;
 use stead_host::workspace::Workspace;
@@ -12,21 +13,29 @@ use stead_recovery::plan::Wishes;
 use stead_serve::config::Config;
 use stead_serve::recovery::survey::{self, Survey};
 
-use super::catalog::Catalog;
 use super::objects::{Objects, find_copies};
+use super::{backups, site};
+use crate::commands::catalog::Catalog;
+use crate::commands::catalog::entry::Entry;
 use crate::terminal::progress;
 
 /// An election must not pass for the loss of the quorum.
 const READ_ATTEMPTS: usize = 3;
 
+#[derive(Default)]
 pub struct Look {
     pub found: Findings,
     pub catalog: Catalog,
+    /// What the restore of the site leaves to its user.
+    pub obstacles: Vec<String>,
 }
 
 impl Look {
     pub fn take(asked: &Recover, wishes: &Wishes) -> Result<Look> {
         let dir = &asked.cluster.data_dir;
+        if asked.from.is_some() && dir.join(site::UNFINISHED).exists() {
+            return Look::of_empty_machine(asked);
+        }
         let Some(config) = Config::read(dir)? else { return Look::of_empty_machine(asked) };
         let members = members_of_etcd(dir);
         let (mut found, objects) = progress::during("asking the machines", |_| survey_machine(dir, &config, &members))?;
@@ -42,23 +51,43 @@ impl Look {
                 found.here = Here::NoObjects(why);
             }
         }
-        let mut catalog = Catalog::open(asked, &objects)?;
-        found.backup = catalog.of_cluster();
+        let workspace = Workspace::create(dir)?;
+        let mut catalog = backups::open(asked, &objects, &workspace.directory().join(RECORD))?;
+        let is_of_cluster = |entry: &&Entry| entry.point.scope.is_cluster() && entry.point.damage.is_none();
+        found.backup = catalog.entries.iter().find(is_of_cluster).map(backups::saved);
         let remains = |node: &str| found.machines.iter().any(|one| one.name == node && !wishes.counts_as_lost(one));
-        let lost = found.volumes.iter_mut().filter(|volume| volume.is_missing || !remains(&volume.node));
-        catalog.search(dir, &objects, lost.collect());
-        Ok(Look { found, catalog })
+        let lost = found.volumes.iter().filter(|volume| volume.is_missing || !remains(&volume.node));
+        let lost = lost.map(|volume| volume.claim.clone()).collect();
+        found.remarks = backups::choose(&mut catalog, &objects, &mut found.volumes, &lost)?;
+        Ok(Look { found, catalog, obstacles: Vec::new() })
     }
 
     fn of_empty_machine(asked: &Recover) -> Result<Look> {
-        let catalog = Catalog::open(asked, &Objects::default())?;
-        let Some(backup) = catalog.of_cluster() else { return Ok(Look { found: Findings::default(), catalog }) };
+        if asked.from.is_none() {
+            return Ok(Look::default());
+        }
         std::fs::create_dir_all(&asked.cluster.data_dir)?;
         let workspace = Workspace::create(&asked.cluster.data_dir)?;
-        let record = workspace.directory().join(stead_backup_restic::RECORD);
-        let objects = catalog.read_record(&backup, &record)?;
-        let found = progress::during("asking the machines", |_| survey::of_backup(&record, &objects.snapshot))?;
-        Ok(Look { found: Findings { volumes: objects.volumes(), backup: Some(backup), ..found }, catalog })
+        let record = workspace.directory().join(RECORD);
+        let mut catalog = backups::open(asked, &Objects::default(), &record)?;
+        catalog.read_records()?;
+        if let Some(lost) = catalog.base().and_then(|base| Some(Objects::of_backup(&base.saved.as_ref()?.objects))) {
+            backups::add_repositories_of(&mut catalog, &lost)?;
+        }
+        let assembly = catalog.assemble();
+        let mut found = Findings::default();
+        if let Some(base) = assembly.base {
+            let objects = Objects::of_backup(&assembly.contents.objects);
+            base.holder.unpack_record(&record)?;
+            found = progress::during("asking the machines", |_| survey::of_backup(&record, &objects.snapshot))?;
+            found.volumes = objects.volumes();
+            found.backup = Some(backups::saved(base));
+        }
+        found.applications = assembly.departures();
+        found.remarks = assembly.remarks();
+        found.remarks.extend(assembly.plan.lost.iter().map(|claim| format!("no backup has the data of claim {claim}")));
+        let obstacles = Vec::from_iter(assembly.obstacles);
+        Ok(Look { found, catalog, obstacles })
     }
 }
 

@@ -22,9 +22,11 @@ use stead_recovery::step::VolumeRestore;
 use stead_transfer::protocol::{Fetch, Order};
 use stead_transfer_io::session::Session;
 
-use super::catalog::Catalog;
 use crate::commands::backup;
 use crate::commands::backup::repository::during;
+use crate::commands::catalog::Catalog;
+use crate::commands::restore::claim_data::ClaimData;
+use crate::commands::restore::in_place::InPlace;
 use crate::complain;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -33,8 +35,19 @@ const POLL_EVERY: Duration = Duration::from_millis(100);
 pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Result<()> {
     let client = Client::new(data_dir);
     let VolumeRestore { volume: name, onto, backup, .. } = asked;
-    let member = catalog.members.get(name).context("the backup lacks the volume")?;
-    if let Some(access) = catalog.access_to(backup) {
+    let entry =
+        catalog.entries.iter().find(|entry| super::backups::saved(entry) == *backup).context("the backup is gone")?;
+    let member = &ClaimData::of_entry(entry, &asked.claim)?.member;
+    let along = InPlace::prepare(client, &asked.along.iter().map(|claim| (claim.clone(), entry)).collect())?;
+    // The pod cannot start before it has the lost volume, so it never sees claims of two moments.
+    let take_along = || {
+        along.replace_files()?;
+        if let Some(undo) = along.undo.as_ref().filter(|_| !asked.along.is_empty()) {
+            complain!("the earlier files of {} are kept as {undo}; see `stead backups`", asked.along.join(" and "));
+        }
+        along.release()
+    };
+    if let Some(access) = entry.repository() {
         let fetch = Fetch {
             access: access.clone(),
             backup: backup.id.clone().unwrap_or_default(),
@@ -45,6 +58,7 @@ pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Res
         let mut session = Session::of_command(data_dir, onto)?;
         during("reading the backup", |watcher| session.call(Order::Fetch(fetch), watcher))?;
         relocate(client, asked)?;
+        take_along()?;
         replace_running_pods(client, asked)?;
         session.call(Order::Install { node: onto.clone(), name: name.clone() }, &mut |_| Ok(()))?;
     } else {
@@ -56,6 +70,7 @@ pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Res
         during("reading the backup", |_| archive.read_volumes(|next| Ok((next == member).then(|| unpacked.clone()))))?;
         stead_file_tree::copy::sync_file_systems([unpacked.clone()])?;
         relocate(client, asked)?;
+        take_along()?;
         replace_running_pods(client, asked)?;
         stead_io::files::rename(&unpacked, &disks::path_of(&volumes, name))?;
     }

@@ -11,10 +11,11 @@ use stead_client::Client;
 use stead_control::facts::ordinal::ordinal_in;
 use stead_control::facts::volume::claim_of;
 use stead_control::facts::{cluster, list};
-use stead_control::names::{NODE, REPOSITORY, STATEFUL_SET, VOLUME};
+use stead_control::names::{NAMESPACE, NODE, REPOSITORY, SECRET, STATEFUL_SET, VOLUME};
 use stead_json::Value;
 use stead_kinds::persistentvolume::replicas::Replicas;
 use stead_kinds::persistentvolume::{SHARED_FROM, directory};
+use stead_planner::claims::{Claims, KINDS, claims_in};
 use stead_recovery::findings::{Volume, VolumeKind};
 use stead_store::Snapshot;
 use stead_transfer::jobs::opening::access_to;
@@ -32,6 +33,7 @@ const POLL_EVERY: Duration = Duration::from_millis(200);
 pub struct Objects {
     /// It has at least the nodes and the volumes.
     pub snapshot: Snapshot,
+    pub(super) is_live: bool,
     pub(super) sets: Vec<Value>,
     pub(super) repositories: Vec<Access>,
     pub(super) identity: Option<Identity>,
@@ -46,6 +48,7 @@ impl Objects {
         }
         Ok(Objects {
             snapshot: snapshot_of(&values)?,
+            is_live: true,
             sets: client.objects(STATEFUL_SET, "")?,
             repositories: repository::of_cluster(data_dir)?,
             identity: Some(of_running(data_dir)?),
@@ -54,11 +57,29 @@ impl Objects {
 
     pub fn of_snapshot(snapshot: Snapshot) -> Objects {
         Objects {
+            is_live: false,
             sets: snapshot.list(STATEFUL_SET, "").map(|set| set.value()).collect(),
             repositories: snapshot.list(REPOSITORY, "").filter_map(|one| access_to(&snapshot, one).ok()).collect(),
             identity: snapshot.get(&cluster::key()).map(|namespace| identity::of(&namespace.value())),
             snapshot,
         }
+    }
+
+    /// Those of a backup that tell its machines, its volumes and its repositories.
+    pub fn of_backup(all: &stead_planner::selection::Objects) -> Objects {
+        let registry = stead_kinds::Registry::with([]);
+        let wanted = all.iter().filter(|(key, _)| [NODE, VOLUME, NAMESPACE, REPOSITORY, SECRET].contains(&key.kind));
+        let objects: Vec<Object> = wanted
+            .filter_map(|(key, value)| Object::of_value(key.clone(), value, &registry.fields(key.kind)).ok())
+            .collect();
+        Objects::of_snapshot(Snapshot::restored(
+            objects.iter().map(Object::revision).max().unwrap_or(0),
+            objects.into_iter(),
+        ))
+    }
+
+    pub fn claims(&self) -> Claims {
+        claims_in(&stead_planner::application::in_namespace(&self.snapshot, "", KINDS))
     }
 
     /// The volumes of claims that are on one machine's disk.

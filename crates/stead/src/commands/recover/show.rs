@@ -7,11 +7,11 @@ use stead_recovery::step::Step;
 
 use super::Look;
 use crate::tell;
+use crate::terminal::confirm;
 
 const CLAIMS_SHOWN_MAX: usize = 4;
-const ID_DIGITS: usize = 16;
 
-pub fn findings(Look { found, catalog }: &Look) {
+pub fn findings(Look { found, catalog, .. }: &Look) {
     tell!("This machine {}.", found.here);
     for machine in &found.machines {
         let role = if machine.is_server { "server" } else { "node" };
@@ -63,7 +63,9 @@ pub fn plan(plan: &Plan) {
     for obstacle in &plan.obstacles {
         tell!("Left to you: {obstacle}.");
     }
-    let gives_up = |step: &Step| matches!(step, Step::GiveUp { .. } | Step::GoOnAlone | Step::RestoreSite { .. });
+    let gives_up = |step: &Step| {
+        matches!(step, Step::GiveUp { .. } | Step::GoOnAlone | Step::RestoreSite { .. } | Step::RebuildSite { .. })
+    };
     if plan.steps.iter().any(gives_up) {
         tell!("Go on only if the lost machines are switched off. If they can come back, waiting loses nothing.");
     }
@@ -72,8 +74,7 @@ pub fn plan(plan: &Plan) {
 /// A digest of the steps and their losses, as they are shown.
 pub fn id_of(plan: &Plan) -> String {
     let steps = Vec::from_iter(plan.steps.iter().map(|step| format!("{step}: {}", step.losses().join("; "))));
-    let digest = stead_file_tree::digest::sha256(steps.join("\n").as_bytes());
-    digest[digest.len() - ID_DIGITS..].to_owned()
+    confirm::plan_id(&steps)
 }
 
 /// It names the lost machines, so that it gives up no other one that is silent by then.
@@ -88,13 +89,7 @@ pub fn command(asked: &Recover, look: &Look, wishes: &Wishes, plan: &Plan) -> St
         ("cluster", asked.of_cluster.clone()),
         ("onto", asked.onto.clone()),
         ("snapshot", wishes.snapshot.as_ref().map(|saved| saved.place.clone())),
-        ("plan", Some(id_of(plan))),
     ];
-    let mut command = "stead recover --yes".to_owned();
-    for (name, value) in flags {
-        if let Some(value) = value {
-            command += &format!(" --{name} {}", stead_client::profile::quoted(&value));
-        }
-    }
-    command + &stead_client::profile::place(&asked.cluster.data_dir)
+    confirm::command_for_plan("stead recover", &flags, &id_of(plan))
+        + &stead_client::profile::place(&asked.cluster.data_dir)
 }

@@ -16,7 +16,7 @@ use stead_serve::recovery::rivals::refuse_second_cluster;
 use stead_serve::recovery::{survey, timeline};
 use stead_serve::store::repair::Repair;
 
-use super::{Look, lost_volumes};
+use super::{Look, lost_volumes, site};
 use crate::commands::context;
 use crate::commands::lifecycle::restart_around;
 use crate::commands::machines;
@@ -45,10 +45,15 @@ pub fn take(asked: &Recover, look: &Look, step: &Step) -> Result<()> {
         }
         Step::GoOnAlone => go_on_alone(dir, None)?,
         Step::RestoreSnapshot(saved) => go_on_alone(dir, Some(Path::new(&saved.place)))?,
-        Step::RestoreObjects(backup) => restore(look, &Restore { keep_volumes: true, ..flags_for(asked, backup) })?,
-        Step::RestoreSite { backup, are_machines_lost } => {
-            restore(look, &Restore { machines_lost: *are_machines_lost, ..flags_for(asked, backup) })?;
+        Step::RestoreObjects(backup) => {
+            restore(look, &Restore { keep_volumes: true, ..flags_for(asked, backup) })?;
+            site::keep_keys(asked, &look.catalog)?;
         }
+        Step::RestoreSite { backup, are_machines_lost, .. } => {
+            restore(look, &Restore { machines_lost: *are_machines_lost, ..flags_for(asked, backup) })?;
+            site::keep_keys(asked, &look.catalog)?;
+        }
+        Step::RebuildSite { .. } => site::rebuild(asked, &look.catalog)?,
         Step::GiveUp { node, .. } => {
             Client::new(dir).delete(&format!("/api/v1/nodes/{node}"))?;
         }
@@ -83,17 +88,8 @@ fn flags_for(asked: &Recover, backup: &Saved) -> Restore {
         cluster: asked.cluster.clone(),
         backup: backup.id.clone(),
         credentials: asked.credentials.clone().filter(|_| backup.id.is_some()),
-        namespace: None,
-        selector: None,
-        into_namespace: None,
-        claim: None,
-        into_claim: None,
-        overwrite: false,
-        volume_disk: None,
-        of_cluster: None,
-        machines_lost: false,
-        keep_volumes: false,
         is_for_recovery: true,
+        ..Restore::default()
     }
 }
 
@@ -106,7 +102,7 @@ fn restore(look: &Look, restore: &Restore) -> Result<()> {
         refuse_second_cluster(record)
     };
     restart_around(dir, &[], || {
-        restore::run(restore, &guard)?;
+        restore::from_place(restore, Some(&look.catalog), &guard)?;
         drop_foreign_address(dir)
     })?;
     // Only a single server can get other ranges, which it needs if the old data directory is still on this machine.

@@ -1,0 +1,119 @@
+//! Asks the catalogue and the planner which backups a recovery takes.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use stead_cli::flags::Recover;
+use stead_client::Client;
+use stead_planner::claims::Claims;
+use stead_planner::plan::plan;
+use stead_recovery::findings::{Saved, Volume, VolumeKind};
+
+use super::objects::Objects;
+use crate::commands::catalog::entry::Entry;
+use crate::commands::catalog::{Catalog, Query};
+
+pub fn open(asked: &Recover, objects: &Objects, scratch: &Path) -> Result<Catalog> {
+    let mut catalog = Catalog::new(Query {
+        data_dir: asked.cluster.data_dir.clone(),
+        credentials: asked.credentials.clone(),
+        backup: asked.backup.clone(),
+        cluster: asked.of_cluster.clone(),
+        own: objects.identity.clone(),
+        scratch: scratch.into(),
+        ..Query::default()
+    });
+    match &asked.from {
+        Some(place) => catalog.add_place(place)?,
+        None => catalog.add_known_places(&objects.repositories),
+    }
+    let first = catalog.entries.first().map(Entry::place);
+    match &objects.identity {
+        Some(own) if asked.backup.is_none() && asked.of_cluster.is_none() => catalog.keep_lineage(own.clone())?,
+        _ => catalog.choose_cluster().context("the repository")?,
+    }
+    if let Some(place) = first.filter(|_| catalog.entries.is_empty()) {
+        let way = "bringing one back takes a data directory without a cluster";
+        catalog.troubles.push(format!("{place} has only backups of other clusters; {way}"));
+    }
+    if let Some(name) = &asked.backup {
+        ensure!(!catalog.entries.is_empty(), "no backup {name} was found; see `stead backup --list URL`");
+    }
+    Ok(catalog)
+}
+
+/// The lost cluster may have written newer backups into other repositories, whose keys are in its Secrets.
+pub fn add_repositories_of(catalog: &mut Catalog, lost: &Objects) -> Result<()> {
+    let known: BTreeSet<String> = catalog.entries.iter().map(Entry::place).collect();
+    let ids = Vec::from_iter(catalog.entries.iter().filter_map(|entry| entry.repository()?.id.clone()));
+    let mut others = lost.repositories.clone();
+    others.retain(|access| access.id.as_ref().is_some_and(|id| !ids.contains(id)));
+    if others.is_empty() || catalog.query.backup.is_some() {
+        return Ok(());
+    }
+    catalog.add_known_places(&others);
+    // The keys and the settings come from the place that the user has named.
+    catalog.base_places = Some(known);
+    let cluster =
+        if catalog.cluster.id.is_empty() { lost.identity.clone().unwrap_or_default() } else { catalog.cluster.clone() };
+    catalog.keep_lineage(cluster)?;
+    catalog.read_records()
+}
+
+pub fn saved(entry: &Entry) -> Saved {
+    Saved { place: entry.place(), id: entry.listing().map(|backup| backup.id.clone()), time: entry.point.time }
+}
+
+/// Gives the volumes of these claims their backups. Returns the remarks on that choice.
+pub fn choose(
+    catalog: &mut Catalog,
+    objects: &Objects,
+    volumes: &mut [Volume],
+    lost: &BTreeSet<String>,
+) -> Result<Vec<String>> {
+    if lost.is_empty() {
+        return Ok(Vec::new());
+    }
+    let claims: Claims = if objects.is_live {
+        catalog.add_findings(Client::new(&catalog.query.data_dir.clone()))?;
+        catalog.live.clone()
+    } else {
+        objects.claims()
+    };
+    catalog.read_records()?;
+    let chosen = plan(&catalog.points(), &claims, &|claim| lost.contains(claim));
+    let mut remarks = catalog.remarks(&chosen);
+    let is_plain = |volume: &&Volume| matches!(volume.kind, VolumeKind::Directory | VolumeKind::Replaced(_));
+    let plain: BTreeSet<String> = volumes.iter().filter(is_plain).map(|volume| volume.claim.clone()).collect();
+    let mut groups = BTreeSet::new();
+    for volume in volumes.iter_mut().filter(|volume| lost.contains(&volume.claim) && plain.contains(&volume.claim)) {
+        let Some(source) = chosen.sources.get(&volume.claim) else { continue };
+        volume.backup = Some(saved(catalog.entry_of(source.point)));
+        let own = &claims[&volume.claim];
+        if !groups.insert(&own.group) {
+            continue;
+        }
+        for (name, _) in claims.iter().filter(|(_, claim)| claim.group == own.group) {
+            if !plain.contains(name) || !chosen.sources.contains_key(name) {
+                remarks.push(format!(
+                    "claim {name} cannot go back in time with {}, although one pod has both",
+                    volume.claim
+                ));
+            } else if !lost.contains(name) {
+                volume.along.push(name.clone());
+            }
+        }
+        if claims.iter().any(|(name, other)| {
+            other.application == own.application && other.group != own.group && !other.is_spare && !lost.contains(name)
+        }) {
+            let application = own.application.arguments();
+            remarks.push(format!(
+                "the other replicas of {application} keep their newer data. If the restored one cannot catch up with them, \
+                 as in etcd, replace that member by the program's own means; `stead restore {application}` takes all back"
+            ));
+        }
+    }
+    remarks.dedup();
+    Ok(remarks)
+}

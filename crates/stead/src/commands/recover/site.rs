@@ -1,0 +1,97 @@
+//! What the recovery of a whole site does besides the restore of the cluster's backup.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use anyhow::{Result, ensure};
+use stead_api::{Key, LabelSelector};
+use stead_cli::flags::Recover;
+use stead_client::Client;
+use stead_control::facts::cluster;
+use stead_control::names::REPOSITORY;
+use stead_json::json;
+use stead_kinds::stead::repository::RepositorySpec;
+
+use crate::commands::backup::repository::ask_to_reopen;
+use crate::commands::catalog::Catalog;
+use crate::commands::lifecycle::restart_around;
+use crate::commands::restore::directories::Directories;
+use crate::commands::restore::part::Part;
+use crate::commands::{context, repository};
+
+/// In the data directory of a new cluster, until it has all applications.
+pub const UNFINISHED: &str = "rebuild.unfinished";
+
+/// The keys in the backup may have been withdrawn since, as after a break-in.
+pub fn keep_keys(asked: &Recover, catalog: &Catalog) -> Result<()> {
+    let client = Client::new(&asked.cluster.data_dir);
+    let Some(url) = asked.from.as_deref() else { return Ok(()) };
+    let keys = repository::keys_in(asked.credentials.as_deref())?;
+    // Without a password in the file or the environment, the recovery has used the cluster's own keys.
+    if !keys.contains_key("RESTIC_PASSWORD") {
+        return Ok(());
+    }
+    for object in client.objects_in(REPOSITORY, "")? {
+        if let Ok(spec) = RepositorySpec::of_value(&object)
+            && spec.url.trim_end_matches('/') == url.trim_end_matches('/')
+            && let Some(access) = catalog.entries.iter().find(|one| one.place() == url).and_then(|one| one.repository())
+        {
+            repository::write_keys(client, &spec.secret_ref, &keys)?;
+            ask_to_reopen(client.data_dir, access);
+        }
+    }
+    Ok(())
+}
+
+/// Starts a new cluster as the successor of the lost one, and creates in it what the backups of applications have.
+pub fn rebuild(asked: &Recover, catalog: &Catalog) -> Result<()> {
+    let dir = &asked.cluster.data_dir;
+    let client = Client::new(dir);
+    stead_io::files::write_private(&dir.join(UNFINISHED), b"")?;
+    if !client.is_up() {
+        restart_around(dir, &[], || Ok(()))?;
+    }
+    context::merge(None, dir)?;
+    let lost = &catalog.cluster;
+    let ancestors = [std::slice::from_ref(&lost.id), &lost.ancestors].concat().join(",");
+    let annotations = json!({cluster::ANCESTORS: ancestors, cluster::NAME: lost.name});
+    client.patch_object(&cluster::key(), &json!({"metadata": {"annotations": annotations}}))?;
+
+    let assembly = catalog.assemble();
+    let contents = &assembly.contents;
+    let mut failures = Vec::new();
+    if let Err(error) = add_repository(asked, &contents.objects) {
+        failures.push(format!("the repository: {error:#}"));
+    }
+    for namespace in BTreeSet::from_iter(assembly.claims.values().map(|claim| &claim.application.namespace)) {
+        let restore = || {
+            let mut directories = Directories::new(client, namespace)?;
+            let part = Part::select(client, contents, namespace, &LabelSelector::EVERYTHING)?;
+            directories.fetch(&assembly, &contents.manifest, &part.needed_directories(contents)?)?;
+            directories.delete_leftovers()?;
+            part.create(contents, &directories, namespace)
+        };
+        failures.extend(restore().err().map(|error| format!("namespace {namespace}: {error:#}")));
+    }
+    ensure!(failures.is_empty(), "this is left to do:\n  {}", failures.join("\n  "));
+    Ok(fs::remove_file(dir.join(UNFINISHED))?)
+}
+
+/// It gets its old name, which the restored schedules use.
+fn add_repository(asked: &Recover, objects: &stead_planner::selection::Objects) -> Result<()> {
+    let client = Client::new(&asked.cluster.data_dir);
+    let url = asked.from.clone().unwrap_or_default();
+    let saved = objects.iter().filter(|(key, _)| key.kind == REPOSITORY);
+    let saved = saved.filter_map(|(key, object)| Some((&*key.name, RepositorySpec::of_value(object).ok()?)));
+    let (name, spec) =
+        saved.min_by_key(|(_, spec)| spec.url != url).unwrap_or(("recovered", RepositorySpec::default()));
+    if client.object(&Key::new(REPOSITORY, "", name))?.is_none() {
+        repository::create(
+            client,
+            name,
+            RepositorySpec { url, ..spec },
+            &repository::keys_in(asked.credentials.as_deref())?,
+        )?;
+    }
+    Ok(())
+}
