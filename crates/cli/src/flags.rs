@@ -26,7 +26,7 @@ pub use data::{Adopt, Backup, Disks, FoundVolumes, Promote, Repair, Restore, Vol
 pub use fleet::{Support, Upgrade};
 pub use machines::{Certificates, Join, Migrate, Token};
 pub use minikube::MinikubeFlags;
-pub use protect::Protect;
+pub use protect::{AddRepository, Backups, Drill, Place, Protect, Repositories};
 pub use recover::Recover;
 pub use server::{EtcdFlags, ServerFlags};
 pub use testing::{Checkpoint, Contents, Reset, Run, Wait, WaitFor};
@@ -56,7 +56,7 @@ pub enum Command {
     Status(Status),
     /// Say why an object does not work, and what to do next
     Why(Why),
-    /// Give a StatefulSet a schedule of backups, their retention and a weekly drill
+    /// Give an application, a namespace or the cluster a schedule of backups
     Protect(Protect),
     /// Have problems reported to a webhook, or by Prometheus
     #[command(subcommand)]
@@ -79,9 +79,18 @@ pub enum Command {
     Down(Down),
     /// Stop the cluster and delete all of its data
     Delete(Delete),
-    /// Write the cluster into an archive or a repository while it runs
+    /// Back an application up now, or write the cluster into an archive or a repository
     Backup(Backup),
-    /// Make a cluster from what `stead backup` has written
+    /// List every restore point, with its size and its drill
+    Backups(Backups),
+    /// Prove a backup by restoring it beside the original
+    Drill(Drill),
+    /// Read a repository or an archive through, and check it
+    Verify(Place),
+    /// Add, list and prune the places for backups
+    #[command(subcommand)]
+    Repository(Repositories),
+    /// Give an application its data back, or make a cluster from a backup
     Restore(Restore),
     /// Save what is intact of a damaged store
     Repair(Repair),

@@ -25,7 +25,20 @@ const GROUPS: &[Group] = &[
     Group { title: "Reach the cluster", commands: &["kubectl", "update-context", "service", "tunnel", "ip", "ssh"] },
     Group {
         title: "Protect and move data",
-        commands: &["protect", "backup", "restore", "recover", "repair", "volume", "disk", "copy"],
+        commands: &[
+            "repository",
+            "protect",
+            "backups",
+            "restore",
+            "recover",
+            "backup",
+            "drill",
+            "verify",
+            "repair",
+            "volume",
+            "disk",
+            "copy",
+        ],
     },
     Group {
         title: "Run several machines",

@@ -3,6 +3,8 @@
 pub mod addons;
 pub mod alerts;
 pub mod backup;
+pub mod backups;
+pub mod catalog;
 pub mod certificates;
 pub mod checkpoint;
 pub mod completion;
@@ -27,6 +29,7 @@ pub mod profiles;
 pub mod protect;
 pub mod recover;
 pub mod repair;
+pub mod repository;
 pub mod restore;
 pub mod run;
 pub mod service;
@@ -87,8 +90,16 @@ pub fn perform(command: Command) -> Result<()> {
         Command::Ssh(asked) => nodes::shell(&asked),
 
         Command::Protect(asked) => protect::run(&asked),
-        Command::Backup(asked) => backup::run(&asked).map_err(advise),
-        Command::Restore(asked) => restore::run(&asked, &refuse_second_cluster).map_err(advise),
+        Command::Backup(asked) => backup::run(asked).map_err(advise),
+        Command::Backups(asked) => backups::run(&asked).map_err(advise),
+        Command::Drill(asked) => backup::drill::of_target(&asked),
+        Command::Verify(place) => backup::run(stead_cli::flags::Backup {
+            verify: Some(place.name.clone().into()),
+            ..backup::flags_for(&place)
+        })
+        .map_err(advise),
+        Command::Repository(asked) => repository::run(asked).map_err(advise),
+        Command::Restore(asked) => restore::run(asked, &refuse_second_cluster).map_err(advise),
         Command::Recover(asked) => recover::run(asked).map_err(advise),
         Command::Repair(asked) => repair::run(&asked).map_err(advise),
         Command::Volume(Volumes::Import(asked)) => copy::volume::import(&asked),

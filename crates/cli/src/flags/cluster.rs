@@ -9,7 +9,7 @@ use stead_client::profile::DATA_DIR;
 use super::DATA_DIR_VARIABLE;
 
 /// Selects the cluster.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Cluster {
     pub data_dir: PathBuf,
 }

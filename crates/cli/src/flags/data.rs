@@ -8,18 +8,21 @@ use clap::{Args, Subcommand, ValueEnum, ValueHint};
 
 use super::{Cluster, Output, interval};
 
-#[derive(Args, Clone, Debug, PartialEq)]
+#[derive(Args, Clone, Debug, Default, PartialEq)]
 pub struct Backup {
-    /// File to write, compressed if its name ends with .gz; - is standard output
-    #[arg(value_name = "FILE", value_hint = ValueHint::FilePath, required_unless_present_any = ["to", "verify", "list", "take_over", "drill"], conflicts_with = "to")]
+    /// Application to back up now, such as sts/db; or the archive to write, compressed if its name ends with .gz; - is standard output
+    #[arg(value_name = "FILE", value_hint = ValueHint::FilePath, required_unless_present_any = ["to", "verify", "list", "take_over", "drill"])]
     pub file: Option<PathBuf>,
     #[command(flatten)]
     pub cluster: Cluster,
+    /// Namespace of the application (default: that of your context)
+    #[arg(long, short, value_name = "NAME")]
+    pub namespace: Option<String>,
     /// With the contents of all volumes, at the same moment as the objects
     #[arg(long)]
     pub volumes: bool,
-    /// Directory for an archive that is named after the time; or a repository for all machines: s3://BUCKET/PATH,
-    /// local:/DIRECTORY
+    /// Directory for an archive that is named after the time; or a repository for all machines: its name,
+    /// s3://BUCKET/PATH, local:/DIRECTORY
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub to: Option<PathBuf>,
     /// Keep this many of the backups there and remove older ones
@@ -37,7 +40,7 @@ pub struct Backup {
     /// Go on, and write another one after each such time: 6h, 30m
     #[arg(long, value_name = "TIME", requires = "to", value_parser = interval)]
     pub every: Option<Duration>,
-    /// Write nothing: read this archive or repository through, and check it
+    /// The earlier form of `stead verify`
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, conflicts_with_all = ["file", "to", "volumes"])]
     pub verify: Option<PathBuf>,
     /// Write nothing: list the backups in this repository, or in those of the cluster
@@ -53,10 +56,10 @@ pub struct Backup {
     /// With --prune: show why each backup would stay, and remove nothing
     #[arg(long, requires = "prune", conflicts_with_all = ["file", "verify", "list", "forget", "every", "volumes", "take_over"])]
     pub dry_run: bool,
-    /// Write nothing: declare that this restored cluster replaces its original, and resume its schedules
+    /// The earlier form of `stead repository take-over`
     #[arg(long, conflicts_with_all = ["file", "to", "verify", "list", "volumes", "credentials", "prune", "forget"])]
     pub take_over: bool,
-    /// Prove this SetBackup, or the newest backup of this schedule, by a restore; also as NAMESPACE/NAME
+    /// The earlier form of `stead drill setbackup/NAME`
     #[arg(long, value_name = "NAME", conflicts_with_all = ["file", "to", "verify", "list", "volumes", "credentials"])]
     #[arg(conflicts_with_all = ["take_over", "extract", "prune", "forget", "every", "dry_run", "claim", "path"])]
     #[arg(conflicts_with_all = ["backup", "keep", "keep_daily", "keep_weekly", "keep_monthly"])]
@@ -72,7 +75,7 @@ pub struct Backup {
     /// File or directory to extract, from the root of the volume; may be repeated (default: all)
     #[arg(long, value_name = "PATH", requires = "extract")]
     pub path: Vec<PathBuf>,
-    /// Name or id of the backup to extract from, of a cluster or a set (default: the cluster's newest complete one)
+    /// Name or id of the backup to extract from, of a cluster or a set (default: the newest good one)
     #[arg(long, value_name = "NAME", requires = "extract")]
     pub backup: Option<String>,
     /// Name or id of the cluster whose backup to extract from, if the repository has those of several
@@ -95,17 +98,35 @@ pub struct Repair {
     pub yes: bool,
 }
 
-#[derive(Args, Clone, Debug, PartialEq)]
+#[derive(Args, Clone, Debug, Default, PartialEq)]
 pub struct Restore {
-    /// Archive, also compressed with gzip or zstd; - is standard input; or a repository: s3://BUCKET/PATH,
-    /// local:/DIRECTORY
+    /// What to bring back: sts/db, deploy/wiki, pvc/data, ns/shop. Or the archive or repository to make a cluster from;
+    /// - is standard input
     #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub file: PathBuf,
     #[command(flatten)]
     pub cluster: Cluster,
-    /// Bring back only this namespace, into the running cluster; what exists there stays as it is
+    /// Namespace of the application; with an archive or a repository, create what is missing of this namespace
     #[arg(long, short, value_name = "NAME")]
     pub namespace: Option<String>,
+    /// Take the application's newest backup from before this time: 14:05, "2027-03-01 14:05"
+    #[arg(long, value_name = "TIME", conflicts_with = "backup")]
+    pub before: Option<String>,
+    /// Look for the application only in this repository or archive
+    #[arg(long, value_name = "PLACE", value_hint = ValueHint::AnyPath)]
+    pub from: Option<String>,
+    /// Give up the application's present files, if there is no room to keep them
+    #[arg(long)]
+    pub no_undo: bool,
+    /// Print the plan for the application, and change nothing
+    #[arg(long, conflicts_with = "yes")]
+    pub dry_run: bool,
+    /// Restore the application without asking
+    #[arg(long)]
+    pub yes: bool,
+    /// With --yes: agree only to the plan with this id
+    #[arg(long, value_name = "ID", requires = "yes")]
+    pub plan: Option<String>,
     /// Of the namespace only objects with these labels
     #[arg(long, short = 'l', value_name = "LABELS", requires = "namespace")]
     pub selector: Option<String>,
@@ -124,7 +145,7 @@ pub struct Restore {
     /// Restore the volumes onto XFS: on this empty device, or in a file of this size
     #[arg(long, value_name = "DISK", conflicts_with_all = ["namespace", "keep_volumes"])]
     pub volume_disk: Option<String>,
-    /// Name or id of the backup in the repository (default: the newest complete one)
+    /// Name or id of the backup (default: the newest good one of each application)
     #[arg(long, value_name = "NAME")]
     pub backup: Option<String>,
     /// File with RESTIC_PASSWORD and the AWS_ variables (default: the environment, or the cluster's BackupRepository)

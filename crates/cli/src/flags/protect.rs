@@ -1,20 +1,22 @@
-//! The flags of `stead protect`.
+//! The flags of `stead protect`, and of the commands that look after its backups.
 
-use clap::Args;
+use std::path::PathBuf;
 
-use super::Cluster;
+use clap::{Args, Subcommand, ValueHint};
+
+use super::{Cluster, Output};
 
 #[derive(Args, Clone, Debug, PartialEq)]
 pub struct Protect {
-    /// The StatefulSet: sts/db, or db
-    #[arg(value_name = "SET")]
+    /// What to protect: sts/db, deploy/wiki, ns/shop, an operator's KIND/NAME, or cluster
+    #[arg(value_name = "WHAT")]
     pub set: String,
     #[command(flatten)]
     pub cluster: Cluster,
-    /// Namespace of the set (default: that of your context)
+    /// Namespace of the application (default: that of your context)
     #[arg(long, short, value_name = "NAME")]
     pub namespace: Option<String>,
-    /// The BackupRepository; without one, the backups stay on the disks of the volumes
+    /// Name or URL of the repository; without one, the backups of a StatefulSet stay on the disks of the volumes
     #[arg(long, value_name = "NAME")]
     pub to: Option<String>,
     /// When to back up, in UTC (default: each hour with a repository, else each night)
@@ -29,4 +31,102 @@ pub struct Protect {
     /// Print the manifest, and change nothing
     #[arg(long)]
     pub print: bool,
+}
+
+#[derive(Args, Clone, Debug, PartialEq)]
+pub struct Backups {
+    /// Only those with data of sts/db, deploy/wiki, pvc/data or ns/shop
+    #[arg(value_name = "WHAT")]
+    pub target: Option<String>,
+    #[command(flatten)]
+    pub cluster: Cluster,
+    /// Namespace of the application (default: that of your context)
+    #[arg(long, short, value_name = "NAME")]
+    pub namespace: Option<String>,
+    /// Look only in this repository or archive
+    #[arg(long, value_name = "PLACE", value_hint = ValueHint::AnyPath)]
+    pub from: Option<String>,
+    /// File with RESTIC_PASSWORD and the AWS_ variables (default: the environment, or the cluster's BackupRepository)
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub credentials: Option<PathBuf>,
+    /// Name or id of the cluster whose backups to list (default: this one)
+    #[arg(long = "cluster", value_name = "NAME")]
+    pub of_cluster: Option<String>,
+    /// Print JSON, for scripts
+    #[arg(long, short, value_name = "FORMAT")]
+    pub output: Option<Output>,
+}
+
+#[derive(Args, Clone, Debug, PartialEq)]
+pub struct Drill {
+    /// The StatefulSet whose newest backup is tried, as sts/db; or setbackup/NAME
+    #[arg(value_name = "WHAT")]
+    pub target: String,
+    #[command(flatten)]
+    pub cluster: Cluster,
+    /// Namespace of the application (default: that of your context)
+    #[arg(long, short, value_name = "NAME")]
+    pub namespace: Option<String>,
+}
+
+#[derive(Args, Clone, Debug, PartialEq)]
+pub struct Place {
+    /// Name or URL of the repository
+    #[arg(value_name = "PLACE", value_hint = ValueHint::AnyPath)]
+    pub name: String,
+    #[command(flatten)]
+    pub cluster: Cluster,
+    /// File with RESTIC_PASSWORD and the AWS_ variables (default: the environment, or the cluster's BackupRepository)
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub credentials: Option<PathBuf>,
+}
+
+#[derive(Args, Clone, Debug, PartialEq)]
+pub struct AddRepository {
+    /// The name by which other commands know it
+    pub name: String,
+    /// `s3://BUCKET/PATH`, `s3:https://HOST/BUCKET/PATH` or `local:/DIRECTORY`
+    pub url: String,
+    #[command(flatten)]
+    pub cluster: Cluster,
+    /// File with RESTIC_PASSWORD and the AWS_ variables (default: the environment; a missing password is drawn)
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub credentials: Option<PathBuf>,
+}
+
+#[derive(Clone, Debug, PartialEq, Subcommand)]
+pub enum Repositories {
+    /// Try a bucket or a directory, and give it a name; for a name that exists, replace its keys
+    Add(AddRepository),
+    /// List the repositories with their state
+    List {
+        #[command(flatten)]
+        cluster: Cluster,
+    },
+    /// Remove the backups that have expired by their schedule's rules, and unused data
+    Prune {
+        #[command(flatten)]
+        place: Place,
+        /// Show why each backup would stay, and remove nothing
+        #[arg(long, conflicts_with = "yes")]
+        dry_run: bool,
+        /// Remove them without asking
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Remove one backup
+    Forget {
+        #[command(flatten)]
+        place: Place,
+        /// Its id, as `stead backups` shows it
+        id: String,
+        /// Remove it without asking
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Declare that this restored cluster replaces its original, and resume its schedules
+    TakeOver {
+        #[command(flatten)]
+        cluster: Cluster,
+    },
 }

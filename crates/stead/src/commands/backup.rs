@@ -2,6 +2,7 @@
 
 pub mod drill;
 pub mod identity;
+mod now;
 mod output;
 pub mod repository;
 mod schedule;
@@ -15,13 +16,15 @@ use anyhow::{Context, Result, bail, ensure};
 use stead_backup_format::archive::Archive;
 use stead_backup_format::manifest;
 use stead_backup_format::manifest::Manifest;
-use stead_cli::flags::Backup;
+use stead_cli::flags::{Backup, Place};
 use stead_client::Client;
 use stead_client::routes::backup::Prepared;
 use stead_file_tree::archive::Writer;
 use stead_host::workspace::Workspace;
 
 use super::delegated;
+use super::restore::arguments;
+use crate::terminal::confirm::Consent;
 use crate::terminal::progress::during;
 use crate::{complain, tell};
 
@@ -30,7 +33,55 @@ const VERBS: [&str; 7] = ["list", "verify", "prune", "forget", "drill", "extract
 
 /// # Errors
 /// When the cluster is down, a volume is missing, or the backup cannot be written.
-pub fn run(asked: &Backup) -> Result<()> {
+pub fn run(mut asked: Backup) -> Result<()> {
+    let data_dir = &asked.cluster.data_dir.clone();
+    if let Some(file) = &asked.file
+        && let Some(text) = arguments::resembles_target(file)
+    {
+        let target = arguments::target(text, asked.namespace.as_deref(), data_dir)?;
+        // A project may have a directory `deploy`, and a script may write its archives there.
+        if !file.parent().is_some_and(Path::is_dir) || super::protect::has_claims(Client::new(data_dir), &target)? {
+            return now::run(&asked, target);
+        }
+    }
+    ensure!(
+        asked.namespace.is_none(),
+        "--namespace is for an application such as sts/db; ns/NAME backs a namespace up"
+    );
+    if asked.to.is_some()
+        && let Some(file) = asked.file.take()
+    {
+        ensure!(
+            file == Path::new("cluster"),
+            "{} is no application such as sts/db, and an archive cannot be used with --to",
+            file.display()
+        );
+    }
+    let places = if asked.extract.is_some() {
+        vec![&mut asked.extract]
+    } else {
+        vec![&mut asked.to, &mut asked.verify, &mut asked.file]
+    };
+    for place in places.into_iter().flatten() {
+        arguments::resolve(place, data_dir);
+    }
+    if let Some(Some(place)) = &mut asked.list {
+        *place = arguments::place(place, data_dir);
+    }
+    perform(&asked)
+}
+
+pub fn flags_for(place: &Place) -> Backup {
+    Backup { cluster: place.cluster.clone(), credentials: place.credentials.clone(), ..Backup::default() }
+}
+
+pub fn url_of(place: &Place) -> Result<String> {
+    let url = arguments::place(&place.name, &place.cluster.data_dir);
+    ensure!(stead_backup_restic::Access::is_url(&url), "{url} is no repository; `stead repository list` shows them");
+    Ok(url)
+}
+
+fn perform(asked: &Backup) -> Result<()> {
     if let Some(source) = &asked.extract {
         return super::restore::extract::run(asked, source);
     }
@@ -64,8 +115,8 @@ pub fn run(asked: &Backup) -> Result<()> {
     match (url, &asked.verify, &asked.to, &asked.file) {
         (Some(url), Some(_), ..) => repository::verify(asked, url),
         (Some(url), ..) => match &asked.forget {
-            Some(id) => repository::forget(asked, url, id),
-            None if asked.prune => repository::prune(asked, url),
+            Some(id) => repository::forget(asked, url, id, Consent::Given),
+            None if asked.prune => repository::prune(asked, url, None),
             None => schedule::repeat(asked, url, || repository::write(asked, url)),
         },
         _ if needs_url => bail!("these flags are for a repository: --to s3://BUCKET/PATH or --to local:/DIRECTORY"),
@@ -140,6 +191,10 @@ pub(crate) fn tell_gaps(manifest: &Manifest, paused: Duration) {
         manifest.volumes.iter().filter(|volume| volume.is_notable() || volume.path.is_some() && volume.files == 0)
     {
         complain!("stead: {volume}");
+    }
+    if !manifest.loaded_images.is_empty() {
+        let images = Vec::from_iter(manifest.loaded_images.iter().cloned()).join(", ");
+        complain!("stead: no registry and no backup has these images, so keep their files: {images}");
     }
     manifest.hook_failures.iter().for_each(|line| complain!("stead: {line}"));
     stead_node::action::long_pause(paused).iter().for_each(|text| complain!("stead: {text}"));

@@ -1,43 +1,40 @@
-//! `stead protect`: gives a StatefulSet a schedule of backups with retention and a weekly drill.
+//! `stead protect`: gives an application or the cluster a schedule of backups, and a StatefulSet a weekly drill.
 
 use std::path::Path;
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use jiff::tz::TimeZone;
+use stead_api::Key;
 use stead_api::document::print_yaml;
 use stead_cli::flags::Protect;
-use stead_client::{Client, kubeconfig, rights};
+use stead_client::{Client, rights};
+use stead_control::names::{CUSTOM_RESOURCE, REPOSITORY, STATEFUL_SET};
 use stead_json::{Value, json};
 use stead_kinds::cronjob::schedule::Schedule;
+use stead_kinds::patch;
 use stead_kinds::stead::Phase;
-use stead_kinds::stead::repository::{Mode, RepositorySpec, RepositoryStatus};
+use stead_kinds::stead::repository::{BackupRepository, Mode, RepositorySpec, RepositoryStatus};
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus};
-use stead_safety::protection::Protection;
+use stead_planner::claims::{KINDS, claims_in, part_of};
+use stead_planner::target::{SET, Target};
+use stead_safety::protection::{self, Protection};
 
+use super::catalog::local;
+use super::restore::arguments;
 use crate::tell;
 
+const NEEDS_REPOSITORY: &str = "needs a repository in --to; `stead repository add NAME URL` makes one";
 const CONFLICT: u16 = 409;
 /// The controller, or a second run of the command, may write the schedule at the same moment.
 const ATTEMPTS_MAX: usize = 5;
 
 pub fn run(asked: &Protect) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
-    let (kind, set) = asked.set.split_once('/').unwrap_or(("sts", &asked.set));
-    ensure!(
-        ["sts", "statefulset", "statefulsets"].contains(&kind.to_lowercase().trim_end_matches(".apps")),
-        "{} is no StatefulSet such as sts/db; other claims are backed up with the cluster: `stead backup --help`",
-        asked.set
-    );
-    let namespace = asked.namespace.clone().or_else(|| Some(kubeconfig::access::find(None, data_dir).ok()?.namespace));
-    let protection =
-        Protection { namespace: namespace.as_deref().unwrap_or("default"), set, repository: asked.to.as_deref() };
-    ensure!(
-        protection.repository.is_none_or(is_name),
-        "--to takes the name of a BackupRepository, which has the URL: `kubectl explain backuprepository.spec`"
-    );
-    for name in [protection.namespace, set] {
-        ensure!(is_name(name), "{name:?} is no name of an object");
-    }
+    let client = Client::new(data_dir);
+    let target = arguments::target(&asked.set, asked.namespace.as_deref(), data_dir)?;
+    let repository = asked.to.as_deref().map(|place| repository_named(client, place)).transpose()?;
+    let protection = Protection { target, repository: repository.as_deref() };
+    let set = &protection.target.name;
     if let Some(text) = &asked.schedule {
         let times = Schedule::parse(text).map_err(|why| anyhow!("--schedule: {why}"))?;
         ensure!(
@@ -45,6 +42,16 @@ pub fn run(asked: &Protect) -> Result<()> {
             "--schedule {text:?} names no day that exists"
         );
     }
+    // A StatefulSet may have this name.
+    if asked.set == "cluster"
+        && client.object(&Key::new(STATEFUL_SET, &protection.target.namespace, set)).ok().flatten().is_none()
+    {
+        return protect_cluster(
+            asked,
+            protection.repository.with_context(|| format!("the cluster {NEEDS_REPOSITORY}"))?,
+        );
+    }
+    ensure!(asked.check.is_none() || protection.has_drills(), "--check is for drills, which only a StatefulSet has");
     if asked.print {
         let mut schedule = protection.schedule();
         customize(&mut schedule, asked, &protection)?;
@@ -52,7 +59,7 @@ pub fn run(asked: &Protect) -> Result<()> {
         return Ok(());
     }
     rights::check_api(data_dir)?;
-    check_targets(asked, &protection)?;
+    check_targets(client, &protection)?;
     let schedule = write_schedule(asked, &protection)?;
     let name = schedule["metadata"]["name"].as_str().unwrap_or_default();
     start_first_backup(data_dir, &protection, &schedule)?;
@@ -66,8 +73,41 @@ pub fn run(asked: &Protect) -> Result<()> {
     Ok(())
 }
 
-fn is_name(text: &str) -> bool {
-    stead_api::names::dns1123_subdomain(text).is_empty()
+fn protect_cluster(asked: &Protect, name: &str) -> Result<()> {
+    ensure!(
+        !asked.print && asked.check.is_none() && asked.namespace.is_none(),
+        "the cluster takes only --to, --schedule and --keep"
+    );
+    let client = Client::new(&asked.cluster.data_dir);
+    let path = format!("/apis/stead.local/v1/backuprepositories/{name}");
+    let BackupRepository { spec, status } = BackupRepository::of_value(&client.get(&path)?)?;
+    ensure!(spec.namespaces.is_none(), "{name} is only for some namespaces, whose users may know its password");
+    check_repository(client, name, "the cluster")?;
+    let mut backups = spec.cluster_backups.unwrap_or_else(protection::of_cluster);
+    backups.schedule = asked.schedule.clone().unwrap_or(backups.schedule);
+    backups.rules.keep = asked.keep.map(|count| count as usize).or(backups.rules.keep);
+    let times = json!(backups.schedule);
+    client.patch(&path, &json!({"spec": Value::from(patch!(RepositorySpec { cluster_backups: Some(backups) }))}))?;
+    if status.last_successful_time.is_none() {
+        // Times that were missed count once.
+        let overdue = patch!(RepositoryStatus { last_schedule_time: Some(jiff::Timestamp::UNIX_EPOCH) });
+        client.patch(&format!("{path}/status"), &json!({"status": Value::from(overdue)}))?;
+        tell!("The first backup has yet to finish.");
+    }
+    tell!("{name} gets all objects, keys and volumes at {times} (UTC). `stead status` says what survives.");
+    Ok(())
+}
+
+/// The name of the BackupRepository that has this name or this URL.
+pub fn repository_named(client: Client, place: &str) -> Result<String> {
+    if stead_api::names::dns1123_subdomain(place).is_empty() {
+        return Ok(place.into());
+    }
+    let all = client.objects_in(REPOSITORY, "").unwrap_or_default();
+    let found = all.iter().find(|one| RepositorySpec::of_value(one).is_ok_and(|spec| spec.url == place));
+    let found =
+        found.context("--to takes the name of a BackupRepository; `stead repository add NAME URL` makes one")?;
+    Ok(Target::of(found).name)
 }
 
 struct Existing {
@@ -120,15 +160,16 @@ fn start_first_backup(data_dir: &Path, protection: &Protection, schedule: &Value
     let has_failed = |status: BackupStatus| {
         status.drill_error.is_some() || matches!(status.phase, Phase::Failed | Phase::Unavailable)
     };
-    let is_first = |one: &Existing| one.spec.drill.is_some() && !has_failed(BackupStatus::of_value(&one.object));
+    let is_first = |one: &Existing| {
+        one.spec.drill.is_some() == protection.has_drills() && !has_failed(BackupStatus::of_value(&one.object))
+    };
     if BackupStatus::of_value(schedule).last_successful_time.is_some() || backups.iter().any(is_first) {
         return Ok(());
     }
     let first = Client::new(data_dir).create(&protection.collection(), &protection.first_backup(schedule))?;
     let first = first["metadata"]["name"].as_str().unwrap_or_default();
-    tell!(
-        "SetBackup {first} is the first backup. It has yet to finish and to pass its drill, and stays until you delete it."
-    );
+    let drill = if protection.has_drills() { " and to pass its drill" } else { "" };
+    tell!("SetBackup {first} is the first backup. It has yet to finish{drill}, and stays until you delete it.");
     Ok(())
 }
 
@@ -150,17 +191,45 @@ fn customize(schedule: &mut Value, asked: &Protect, protection: &Protection) -> 
 }
 
 /// A schedule with a typing error would fail only at its first time.
-fn check_targets(asked: &Protect, protection: &Protection) -> Result<()> {
-    let data_dir = &asked.cluster.data_dir;
-    let client = Client::new(data_dir);
-    let Protection { namespace, set, repository } = protection;
+pub fn check_targets(client: Client, protection: &Protection) -> Result<()> {
+    let Protection { target, repository } = protection;
+    if target.kind == SET {
+        check_set(client, &target.namespace, &target.name)?;
+    } else {
+        ensure!(has_claims(client, target)?, "{} does not exist, or has no claim with a volume", target.arguments());
+        ensure!(repository.is_some(), "{target} {NEEDS_REPOSITORY}");
+    }
+    repository.map_or(Ok(()), |name| check_repository(client, name, &target.namespace))
+}
+
+/// The server also follows the owners of owners, which may be of any kind.
+pub fn has_claims(client: Client, target: &Target) -> Result<bool> {
+    let mut objects = local::read(client, &target.namespace, &KINDS)?;
+    if !target.has_built_in_kind() {
+        for definition in client.objects_in(CUSTOM_RESOURCE, "").unwrap_or_default() {
+            let kind = stead_api::intern(definition["metadata"]["name"].as_str().unwrap_or_default());
+            let (plural, group) = kind.split_once('.').unwrap_or_default();
+            let version = definition["status"]["storedVersions"][0].as_str().unwrap_or_default();
+            let path = format!("/apis/{group}/{version}/namespaces/{}/{plural}", target.namespace);
+            for object in client.list::<Value>(&path).unwrap_or_default() {
+                objects.insert(Key::new(kind, &target.namespace, &Target::of(&object).name), object);
+            }
+        }
+    }
+    Ok(!part_of(&claims_in(&objects), target).is_empty())
+}
+
+fn check_set(client: Client, namespace: &str, set: &str) -> Result<()> {
     let spec = &client.get(&format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{set}"))?["spec"];
     let mut volumes = spec["template"]["spec"]["volumes"].as_array().into_iter().flatten();
     ensure!(
         spec["volumeClaimTemplates"][0].is_object() || volumes.any(|one| one["persistentVolumeClaim"].is_object()),
         "{set} has no claims to back up; give it a volumeClaimTemplate"
     );
-    let Some(name) = repository else { return Ok(()) };
+    Ok(())
+}
+
+fn check_repository(client: Client, name: &str, namespace: &str) -> Result<()> {
     let repository = match client.get(&format!("/apis/stead.local/v1/backuprepositories/{name}")) {
         // A tenant may use a repository without seeing it.
         Err(error) if error.code() == Some(403) => return Ok(()),

@@ -94,7 +94,7 @@ fn list(data_dir: &Path, is_json: bool) -> Result<()> {
 
 /// The bytes that each volume of a node takes.
 fn measure(data_dir: &Path, node: &str) -> Result<BTreeMap<String, u64>> {
-    let order = Order::Measure { node: node.into() };
+    let order = Order::Measure { node: node.into(), of_snapshots: false };
     let answer = during("measuring", |watcher| Session::of_command(data_dir, node)?.call(order, watcher))?;
     let Answer::Sizes(sizes) = answer else { return Err(unexpected().into()) };
     Ok(sizes)

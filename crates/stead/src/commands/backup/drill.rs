@@ -1,20 +1,50 @@
-//! `stead backup --drill`: asks for one drill and waits for it. The server finishes it even if the command is killed.
+//! `stead drill`: asks for one drill and waits for it. The server finishes it even if the command is killed.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
+use stead_cli::flags::Drill;
 use stead_client::{Client, Error, encoded};
 use stead_control::facts::backup::DRILL_REQUEST;
+use stead_control::names::SET_BACKUP;
 use stead_json::{Value, json};
+use stead_kinds::stead::Phase;
 use stead_kinds::stead::drill::DrillPhase;
-use stead_kinds::stead::set_backup::BackupStatus;
+use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
 
+use crate::commands::restore::arguments;
 use crate::terminal::progress::during;
 use crate::{complain, tell};
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 const REMOVED_WITHIN: Duration = Duration::from_secs(120);
+
+/// Tries the newest backup of a set, with the check of its schedule.
+pub fn of_target(asked: &Drill) -> Result<()> {
+    let data_dir = &asked.cluster.data_dir;
+    let target = arguments::target(&asked.target, asked.namespace.as_deref(), data_dir)?;
+    let namespace = &target.namespace;
+    if target.kind.trim_end_matches('s') == "setbackup" {
+        return run(data_dir, &format!("{namespace}/{}", target.name));
+    }
+    ensure!(target.kind == stead_planner::target::SET, "only the backups of a StatefulSet have drills");
+    let mut own = Vec::new();
+    for object in Client::new(data_dir).objects_in(SET_BACKUP, namespace)? {
+        if let Ok(backup) = SetBackup::of_value(&object)
+            && backup.spec.stateful_set == target.name
+        {
+            own.push((object["metadata"]["name"].as_str().unwrap_or_default().to_owned(), backup));
+        }
+    }
+    let newest =
+        own.iter().filter(|(_, one)| one.status.phase == Phase::Ready).max_by_key(|(_, one)| one.status.time());
+    let newest = newest
+        .with_context(|| format!("no backup of {target} is Ready; `stead backup {}` takes one", target.arguments()))?;
+    let schedules = own.iter().filter(|(_, one)| one.spec.schedule.is_some() && one.spec.is_like(&newest.1.spec));
+    let (name, _) = schedules.max_by_key(|(_, one)| one.spec.drill.is_some()).unwrap_or(newest);
+    run(data_dir, &format!("{namespace}/{name}"))
+}
 
 pub fn run(data_dir: &Path, backup: &str) -> Result<()> {
     let client = Client::new(data_dir);

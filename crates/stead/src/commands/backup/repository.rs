@@ -21,6 +21,7 @@ use stead_kinds::stead::repository::RepositoryStatus;
 use stead_transfer::protocol::{Answer, ClusterBackup, Order, unexpected};
 use stead_transfer_io::session::Session;
 
+use crate::terminal::confirm::{Consent, warn_of};
 use crate::terminal::progress;
 use crate::terminal::table::Table;
 use crate::{complain, tell};
@@ -62,8 +63,8 @@ fn read_text(file: &Path) -> Result<String> {
     Ok(text)
 }
 
-/// The secrets come from the file, else from the environment, else from the cluster's BackupRepository with this URL.
-fn access(data_dir: &Path, url: &str, credentials: Option<&Path>) -> Result<Access> {
+/// The variables of the file, or else of the environment.
+pub fn read_settings(credentials: Option<&Path>) -> Result<BTreeMap<String, String>> {
     let mut settings: BTreeMap<String, String> = match credentials {
         Some(file) => parse_settings(&read_text(file)?).with_context(|| file.display().to_string())?,
         None => std::env::vars_os()
@@ -78,6 +79,12 @@ fn access(data_dir: &Path, url: &str, credentials: Option<&Path>) -> Result<Acce
             );
         }
     }
+    Ok(settings)
+}
+
+/// The secrets come from the file, else from the environment, else from the cluster's BackupRepository with this URL.
+fn access(data_dir: &Path, url: &str, credentials: Option<&Path>) -> Result<Access> {
+    let settings = read_settings(credentials)?;
     if credentials.is_some() || settings.contains_key("RESTIC_PASSWORD") {
         let is_in_line = credentials.is_some() && !settings.contains_key("RESTIC_PASSWORD_FILE");
         return Access::new(url, &settings, if is_in_line { Spelling::EnvFile } else { Spelling::Literal });
@@ -195,8 +202,8 @@ pub fn verify(asked: &Flags, url: &str) -> Result<()> {
     Ok(())
 }
 
-/// `--prune`: the retention of clusters that may only append.
-pub fn prune(asked: &Flags, url: &str) -> Result<()> {
+/// The retention of clusters that may only append. `--prune` has never asked, and gives no `consent`.
+pub fn prune(asked: &Flags, url: &str, consent: Option<Consent>) -> Result<()> {
     let (access, backups) = open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), false)?;
     let verdicts = retention::judge_all(&backups, retention_of(asked));
     if asked.dry_run {
@@ -205,18 +212,27 @@ pub fn prune(asked: &Flags, url: &str) -> Result<()> {
     }
     let forgotten = retention::expired(verdicts);
     let count = forgotten.len();
+    if let Some(consent) = consent.filter(|_| count > 0) {
+        let names = backups.iter().filter(|backup| forgotten.contains(&backup.id)).map(|backup| backup.name.clone());
+        warn_of("These backups have expired:", &Vec::from_iter(names));
+        ensure!(consent.ask("Remove them?")?, "nothing was removed; --yes agrees");
+    }
     during("pruning", |watcher| access.run::<()>(&Task::Prune { forgotten, patience: LOCK_WAIT }, watcher))?;
     ask_to_reopen(&asked.cluster.data_dir, &access);
     tell!("removed {count} of {} backups from {url}", backups.len());
     Ok(())
 }
 
-pub fn forget(asked: &Flags, url: &str, id: &str) -> Result<()> {
+pub fn forget(asked: &Flags, url: &str, id: &str, consent: Consent) -> Result<()> {
     let (access, backups) = open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), false)?;
     let backup = backups
         .iter()
         .find(|backup| backup.id == id)
-        .with_context(|| format!("{url} has no backup with the id {id}; --list shows them"))?;
+        .with_context(|| format!("{url} has no backup with the id {id}; `stead backups` shows them"))?;
+    ensure!(
+        consent.ask(&format!("Remove {} of {:.0}?", backup.name, backup.time))?,
+        "nothing was removed; --yes agrees"
+    );
     let task = Task::Prune { forgotten: vec![id.into()], patience: LOCK_WAIT };
     if let Err(error) = during("pruning", |watcher| access.run::<()>(&task, watcher)) {
         // Another damaged backup stops only the deletion of data.
@@ -231,7 +247,7 @@ pub fn forget(asked: &Flags, url: &str, id: &str) -> Result<()> {
 }
 
 /// Has a cluster on this machine list the repository again, so that it stops counting on backups that are gone.
-fn ask_to_reopen(data_dir: &Path, access: &Access) {
+pub fn ask_to_reopen(data_dir: &Path, access: &Access) {
     const REPOSITORIES: &str = "/apis/stead.local/v1/backuprepositories";
     let client = Client::new(data_dir);
     for repository in client.list::<Value>(REPOSITORIES).unwrap_or_default() {

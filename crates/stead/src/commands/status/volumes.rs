@@ -125,7 +125,7 @@ impl Volume {
     /// cluster.
     pub fn note_backups(&mut self, complete: &BTreeMap<String, Vec<BackupStatus>>) {
         let own = complete.get(&self.namespace).into_iter().flatten();
-        let times = own.filter(|one| one.volume_of(&self.claim).is_some()).filter_map(|one| one.start_time);
+        let times = own.filter(|one| one.volume_of(&self.claim).is_some()).filter_map(|one| one.time());
         let newest = times.max().map(|time| format!("{time:.0}"));
         self.last_backup = self.last_backup.take().max(newest);
     }
