@@ -3,7 +3,7 @@
 //! `stead-sim [--seeds N] [--seed FIRST] [--jobs N] [--trace]`, and `stead-sim meta [--seeds N] [--seed FIRST]`, which
 //! runs each seed twice and compares the results. `stead-sim servers` simulates several servers on etcd, and
 //! `stead-sim replicas` a replicated volume. `stead-sim copies` has restored objects and cloned machines, and
-//! `stead-sim transfers` moves and backups.
+//! `stead-sim transfers` moves and backups. `stead-sim promises` compares status with restores.
 //! `stead-sim sabotage` shows that the checks find faults.
 //! Seeds are distributed over threads; each run is single-threaded.
 
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use stead_sim::{Failure, Options, run, sabotage, transfers};
 
-const HELP: &str = "usage: stead-sim [meta | servers | recoveries | replicas | copies | transfers] [--seeds N] [--seed FIRST] [--jobs N] [--trace]\n       stead-sim sabotage";
+const HELP: &str = "usage: stead-sim [meta | servers | recoveries | replicas | copies | transfers | promises] [--seeds N] [--seed FIRST] [--jobs N] [--trace]\n       stead-sim sabotage";
 
 /// A sabotage of transfers has to be found within so many seeds.
 const SABOTAGE_SEEDS_MAX: u64 = 400;
@@ -28,6 +28,7 @@ enum Simulation {
     Replicas,
     Copies,
     Transfers,
+    Promises,
 }
 
 struct Arguments {
@@ -57,6 +58,7 @@ fn arguments() -> Result<Arguments, String> {
             "replicas" => given.simulation = Simulation::Replicas,
             "copies" => given.simulation = Simulation::Copies,
             "transfers" => given.simulation = Simulation::Transfers,
+            "promises" => given.simulation = Simulation::Promises,
             "--trace" => given.is_loud = true,
             "--seeds" => given.seeds = number()?,
             "--jobs" => given.jobs = number()?.max(1),
@@ -89,6 +91,7 @@ fn check(seed: u64, given: &Arguments) -> Result<Counts, String> {
             let [starts, restores] = stead_sim::copies::run(seed, None)?;
             [("starts", starts), ("restores", restores)].into()
         }
+        Simulation::Promises => [("promises", transfers::promises::run(seed, None, given.is_loud)?)].into(),
         Simulation::Transfers => {
             let transfers::Outcome { moves, backups, restored_volumes, time_jumps } =
                 transfers::run(seed, None, given.is_loud)?;

@@ -9,6 +9,7 @@ mod checks;
 mod events;
 mod machine;
 mod moves;
+pub mod promises;
 mod repository;
 mod runner;
 mod sessions;
@@ -51,6 +52,14 @@ pub enum Sabotage {
     SkipFreeze,
     /// A machine waits for the next order for ever.
     NoPauseTimeout,
+    /// A restore passes over the backups of sets.
+    OnlyClusterBackups,
+    /// A recovery restores a lost claim without the others of its pod.
+    EachClaimAlone,
+    /// A restore does not read the results of drills.
+    IgnoreDrills,
+    /// Retention cannot tell a claim from its successor.
+    ForgetClaims,
 }
 
 pub const SABOTAGES: [(Sabotage, &str); 5] = [
@@ -93,28 +102,33 @@ struct World {
 /// # Errors
 /// The rule that was broken, and how.
 pub fn run(seed: u64, sabotage: Option<Sabotage>, is_loud: bool) -> Result<Outcome, String> {
-    let mut world = World {
-        rng: Rng::of(seed),
-        sabotage,
-        is_loud,
-        has_faults: false,
-        now: start_of_time(),
-        plane: Plane::restore(seed, cluster(), 0, Vec::new()).map_err(|error| error.to_string())?,
-        saved: Vec::new(),
-        machines: (0..MACHINES).map(Machine::new).collect(),
-        runner: Runner::default(),
-        repository: Repository::default(),
-        history: History::default(),
-        outcome: Outcome::default(),
-    };
+    let mut world = World::new(seed, sabotage, is_loud)?;
     world.run().map_err(|violation| format!("seed {seed}, second {}: {violation}", world.second()))?;
     Ok(world.outcome)
 }
 
 impl World {
+    fn new(seed: u64, sabotage: Option<Sabotage>, is_loud: bool) -> Result<World, String> {
+        let mut world = World {
+            rng: Rng::of(seed),
+            sabotage,
+            is_loud,
+            has_faults: false,
+            now: start_of_time(),
+            plane: Plane::restore(seed, cluster(), 0, Vec::new()).map_err(|error| error.to_string())?,
+            saved: Vec::new(),
+            machines: (0..MACHINES).map(Machine::new).collect(),
+            runner: Runner::default(),
+            repository: Repository::default(),
+            history: History::default(),
+            outcome: Outcome::default(),
+        };
+        drop(world.plane.bootstrap(world.now, &facts()));
+        world.end_faults();
+        Ok(world)
+    }
+
     fn run(&mut self) -> Checked {
-        drop(self.plane.bootstrap(self.now, &facts()));
-        self.end_faults();
         self.create_workload();
         self.come_to_rest()?;
         let weights = self.draw_weights();
@@ -140,6 +154,12 @@ impl World {
     }
 
     fn turn(&mut self) -> Checked {
+        self.advance()?;
+        self.let_pods_write()?;
+        self.check_always()
+    }
+
+    fn advance(&mut self) -> Checked {
         self.now += SignedDuration::from_secs(1) / TURNS as i32;
         self.go_on_draining();
         if self.plane.wake_at().is_some_and(|at| at <= self.now) {
@@ -148,9 +168,7 @@ impl World {
         for index in 0..MACHINES {
             self.run_machine(index)?;
         }
-        self.run_jobs()?;
-        self.let_pods_write()?;
-        self.check_always()
+        self.run_jobs()
     }
 
     fn second(&self) -> i64 {

@@ -119,7 +119,7 @@ pub const ALL: &[Group] = &[
     group("packages, firewalls, alert rules", "package:: system::firewalls:: system::alerts::each_rule", &[Apt]),
     group(
         "databases",
-        "clients::patroni:: clients::postgres:: clients::tutorials:: system::examples:: system::traffic::",
+        "clients::patroni:: clients::postgres:: clients::tutorials:: system::examples:: system::traffic:: system::promises::",
         &[
             Apt,
             Package("postgresql", "pg_ctlcluster"),
@@ -140,7 +140,7 @@ pub const ALL: &[Group] = &[
     group(
         "MinIO, Prometheus, kuberc",
         "system::repositories::a_spread_set system::repository_model:: system::monitoring:: \
-         system::volume_files::the_preferences system::examples::one_database",
+         system::volume_files::the_preferences system::examples::one_database system::promises::",
         &[Micromamba],
     ),
     Group {

@@ -74,7 +74,7 @@ impl History {
 
     pub fn check_restored(&self, volume: &Object, data: &Data) -> Checked {
         let claim = volume.value()["spec"]["claimRef"]["name"].as_str().unwrap_or_default().to_owned();
-        let copies = ordinal_of(&claim).map(|ordinal| (ordinal, data));
+        let copies = ordinal_of(&claim).filter(|_| !self.volumes.is_empty()).map(|ordinal| (ordinal, data));
         self.check_copies(&format!("the restored claim {claim}"), Timestamp::MIN, copies.into_iter())?;
         Ok(())
     }

@@ -14,10 +14,10 @@ use super::{MACHINES, REPLICAS, World};
 use crate::server::{cluster, facts};
 
 const MERGE: Verb = Verb::Patch(PatchType::Merge);
-const MOVES: &str = "/apis/stead.local/v1/volumemoves";
-const BACKUPS: &str = "/apis/stead.local/v1/namespaces/default/setbackups";
+pub const MOVES: &str = "/apis/stead.local/v1/volumemoves";
+pub const BACKUPS: &str = "/apis/stead.local/v1/namespaces/default/setbackups";
 const RESTORES: &str = "/apis/stead.local/v1/namespaces/default/setrestores";
-const REPOSITORIES: &str = "/apis/stead.local/v1/backuprepositories";
+pub const REPOSITORIES: &str = "/apis/stead.local/v1/backuprepositories";
 /// The weights are the chances in so many turns.
 const WEIGHT_UNIT: u64 = 1000;
 
@@ -64,7 +64,7 @@ const WEIGHTS: [(Event, u64); 17] = [
 ];
 
 impl World {
-    fn create(&mut self, path: &str, kind: &str, name: &str, spec: Value) -> bool {
+    pub(super) fn create(&mut self, path: &str, kind: &str, name: &str, spec: Value) -> bool {
         let object = json!({"apiVersion": "stead.local/v1", "kind": kind, "metadata": {"name": name}, "spec": spec});
         self.administer(Verb::Create, path, object)
     }

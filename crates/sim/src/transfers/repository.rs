@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use stead_control::names::VOLUME;
 use stead_control::stored_backup::SOURCE_PREFIX;
 use stead_kinds::persistentvolume::directory::{COPY_FROM_REPOSITORY, COPY_OF};
+use stead_planner::point::Point;
 use stead_transfer::job::{Record, Task};
 use stead_transfer::jobs::set_backup::member;
 use stead_transfer::protocol::{Answer, SetRecord};
 use stead_transfer::repository::{Access, Backup, Report};
+use stead_transfer::saved::Saved;
 use stead_transfer::{FailureKind, Result};
 
 use super::machine::Data;
-use super::{Checked, World};
+use super::{Checked, Sabotage, World};
 
 #[derive(Default)]
 pub struct Repository {
@@ -27,7 +29,22 @@ pub struct Committed {
     /// Only a check finds that.
     pub is_corrupt: bool,
     pub is_judged: bool,
+    pub saved: Saved,
+    pub point: Point,
     record: Option<SetRecord>,
+}
+
+/// As the catalogue of a command does.
+fn read(record: &Record, point: &mut Point) -> Result<Saved> {
+    match record {
+        Record::Set(record) => Saved::of_set(record, point),
+        Record::Cluster { objects, manifest } => {
+            let objects = stead_planner::application::in_namespace(objects, "", stead_planner::claims::KINDS);
+            let saved = Saved { objects, manifest: manifest.clone() };
+            saved.describe(point);
+            Ok(saved)
+        }
+    }
 }
 
 impl World {
@@ -60,9 +77,21 @@ impl World {
                 if members.len() < names.len() {
                     return Err(FailureKind::Damaged.because("a member is missing"));
                 }
+                let mut point = Point::of_listing(backup);
+                let saved = read(record, &mut point)?;
                 let record = if let Record::Set(record) = record { Some(record.clone()) } else { None };
-                let new =
-                    Committed { backup: (**backup).clone(), members, is_corrupt: false, is_judged: false, record };
+                let mut new = Committed {
+                    backup: (**backup).clone(),
+                    members,
+                    is_corrupt: false,
+                    is_judged: false,
+                    record,
+                    saved,
+                    point,
+                };
+                if self.sabotage == Some(Sabotage::ForgetClaims) {
+                    new.backup.claims.clear();
+                }
                 committed.insert(backup.id.clone(), new);
                 self.outcome.backups += 1;
                 Ok(Answer::Count(1))
@@ -70,6 +99,12 @@ impl World {
             Task::ReadSetRecord { backup } => {
                 let record = committed.get(backup).and_then(|one| one.record.clone());
                 record.map(Answer::SetRecord).ok_or_else(|| FailureKind::Damaged.because("it has no such record"))
+            }
+            Task::NoteDrill { backup, result } => {
+                if let Some(one) = committed.get_mut(backup) {
+                    one.backup.drill = Some(*result);
+                }
+                Ok(Answer::Done)
             }
             Task::Prune { forgotten } => {
                 committed.retain(|id, _| !forgotten.contains(id));

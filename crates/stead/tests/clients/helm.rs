@@ -40,6 +40,13 @@ fn helm_installs_upgrades_rolls_back_tests_and_uninstalls() {
     let statuses: Vec<&str> = history.as_array().unwrap().iter().filter_map(|r| r["status"].as_str()).collect();
     assert_eq!(statuses, ["superseded", "superseded", "superseded", "deployed"]);
 
+    // The release comes back with its history, and takes an upgrade.
+    cluster.stead(&format!("repository add disk local:{}/repository", cluster.dir.display())).ok();
+    cluster.stead("backup sts/keeper --to disk").ok();
+    helm("uninstall keeper --wait --timeout 2m").ok();
+    cluster.stead("restore sts/keeper --yes").ok();
+    helm("upgrade keeper CHART --wait --timeout 2m --set motto=third").says("REVISION: 5");
+
     helm("uninstall keeper --wait --timeout 2m").says("release \"keeper\" uninstalled");
     cluster.kubectl("get statefulsets,pods,services -l app.kubernetes.io/instance=keeper -o name").says("");
     // Claims of a StatefulSet outlive it.

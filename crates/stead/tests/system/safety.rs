@@ -20,7 +20,7 @@ fn an_owner_protects_a_set_whose_claim_fills_up() {
 }
 
 fn protect(cluster: &Cluster) {
-    for (mistake, answer) in [("dv", "not found"), ("db --to far", "not found"), ("deploy/db", "is no StatefulSet")] {
+    for (mistake, answer) in [("dv", "not found"), ("db --to far", "not found"), ("deploy/db", "does not exist")] {
         assert!(cluster.stead(&format!("protect {mistake}")).fails().contains(answer), "{mistake}");
     }
     cluster.sh("stead protect db --to far --print | kubectl create --dry-run=server -f -").says("db-far created");
@@ -74,7 +74,12 @@ fn the_answer_and_restores_follow_what_a_repository_has() {
 
     cluster.sh("kubectl create namespace shop && kubectl -n shop create configmap kept && rm -r data/nodes/*/volumes/pvc-*").ok();
     cluster.stead(&format!("backup --to {url}")).fails();
-    assert!(cluster.stead(&format!("restore {url} -n default --into-namespace a")).fails().contains("no such backup"));
+    assert!(
+        cluster
+            .stead(&format!("restore {url} -n default --into-namespace a"))
+            .fails()
+            .contains("no workload was created")
+    );
     cluster.stead(&format!("restore {url} -n shop --into-namespace b")).ok();
     cluster.kubectl("-n b get configmap kept").ok();
 }

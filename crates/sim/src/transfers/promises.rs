@@ -1,0 +1,264 @@
+//! What status promises is what a restore delivers (Promised).
+//!
+//! A database with two claims in each pod has schedules of both kinds. Its user scales it, reinstalls it, moves its
+//! volumes and has drills fail. Every few seconds the check reads the promises from the objects, plans each loss from
+//! the repository alone as the commands do, and counts the rows that the plan would bring back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use stead_api::{PatchType, Verb};
+use stead_control::names::{POD, STATEFUL_SET};
+use stead_json::{Value, json};
+use stead_planner::claims::{Claims, KINDS, claims_in, key_of};
+use stead_planner::plan::{Plan, claims_of, plan};
+use stead_planner::point::Point;
+use stead_planner::target::Target;
+use stead_safety::{Hazard, Outcome};
+use stead_transfer::saved::volume_key;
+
+use super::events::{BACKUPS, MOVES, REPOSITORIES};
+use super::machine::Data;
+use super::sessions::Pause;
+use super::{Checked, MACHINES, Sabotage, TURNS, World};
+
+const SETS: &str = "/apis/apps/v1/namespaces/default/statefulsets";
+const SECONDS: usize = 300;
+const CHECK_EVERY_SECONDS: usize = 5;
+
+struct Run {
+    world: World,
+    /// By volume. A row is the millisecond at which it was written.
+    rows: BTreeMap<String, Data>,
+    /// The volumes of the first replica that a scheduled backup of the set has had.
+    once_saved: BTreeSet<String>,
+    kept_promises: u64,
+}
+
+/// Runs one seed, and returns how many promises it has compared with their plan.
+///
+/// # Errors
+/// The rule that was broken, and how.
+pub fn run(seed: u64, sabotage: Option<Sabotage>, is_loud: bool) -> Result<u64, String> {
+    let world = World::new(seed, sabotage, is_loud)?;
+    let mut run = Run { world, rows: BTreeMap::new(), once_saved: BTreeSet::new(), kept_promises: 0 };
+    run.create_schedules();
+    for second in 0..SECONDS {
+        run.pass(second).map_err(|violation| format!("seed {seed}, second {second}: {violation}"))?;
+    }
+    Ok(run.kept_promises)
+}
+
+impl Run {
+    fn create_schedules(&mut self) {
+        let world = &mut self.world;
+        let keys = json!({"RESTIC_PASSWORD": "x", "AWS_ACCESS_KEY_ID": "x", "AWS_SECRET_ACCESS_KEY": "x"});
+        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "key"}, "stringData": keys});
+        assert!(world.administer(Verb::Create, "/api/v1/namespaces/default/secrets", secret));
+        let mut spec =
+            json!({"url": "s3:https://bucket.invalid/b", "secretRef": {"namespace": "default", "name": "key"}});
+        if world.rng.percent(80) {
+            spec["clusterBackups"] = json!({"schedule": format!("@every {}s", 30 + world.rng.below(60)), "keep": 2});
+        }
+        assert!(world.create(REPOSITORIES, "BackupRepository", "main", spec));
+        let mut spec =
+            json!({"repository": "main", "schedule": format!("@every {}s", 15 + world.rng.below(30)), "keep": 1});
+        if world.rng.percent(70) {
+            spec["statefulSet"] = json!("db");
+        } else {
+            spec["application"] = json!("ns/default");
+        }
+        assert!(world.create(BACKUPS, "SetBackup", "often", spec));
+    }
+
+    fn install(&mut self) {
+        let labels = json!({"app": "db"});
+        let size = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+        let claims = ["data", "wal"].map(|name| json!({"metadata": {"name": name}, "spec": size}));
+        let mounts = ["data", "wal"].map(|name| json!({"name": name, "mountPath": format!("/{name}")}));
+        let pod = json!({"automountServiceAccountToken": false, "containers": [{"name": "main", "image": "db:1", "volumeMounts": mounts}]});
+        let policy = json!({"whenDeleted": "Delete", "whenScaled": if self.world.rng.percent(30) { "Delete" } else { "Retain" }});
+        let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db"},
+            "spec": {"replicas": 2, "selector": {"matchLabels": labels}, "persistentVolumeClaimRetentionPolicy": policy,
+                "volumeClaimTemplates": claims, "template": {"metadata": {"labels": labels}, "spec": pod}}});
+        assert!(self.world.administer(Verb::Create, SETS, set));
+    }
+
+    fn act(&mut self, name: &str) {
+        let world = &mut self.world;
+        if [STATEFUL_SET, POD].iter().all(|kind| world.objects().list(kind, "default").next().is_none()) {
+            return self.install();
+        }
+        let ordinal = world.rng.below(3);
+        let mut backup = json!({"statefulSet": "db", "repository": "main"});
+        match world.rng.below(200) {
+            0 => world.administer(Verb::Delete, &format!("{SETS}/db"), Value::Null),
+            1..5 => world.administer(
+                Verb::Patch(PatchType::Merge),
+                &format!("{SETS}/db"),
+                json!({"spec": {"replicas": ordinal + 1}}),
+            ),
+            5..8 => {
+                let to = format!("n{}", world.rng.below(MACHINES as u64));
+                world.create(
+                    MOVES,
+                    "VolumeMove",
+                    name,
+                    json!({"namespace": "default", "claim": format!("data-db-{ordinal}"), "to": to}),
+                )
+            }
+            8..10 => {
+                backup["drill"] = json!({"timeoutSeconds": 1});
+                world.create(BACKUPS, "SetBackup", name, backup)
+            }
+            10 => {
+                backup["ordinal"] = json!(0);
+                world.create(BACKUPS, "SetBackup", name, backup)
+            }
+            _ => false,
+        };
+    }
+
+    fn pass(&mut self, second: usize) -> Checked {
+        self.act(&format!("x{second}"));
+        for _ in 0..TURNS {
+            self.world.advance()?;
+            self.write_rows();
+        }
+        if second.is_multiple_of(CHECK_EVERY_SECONDS) { self.check() } else { Ok(()) }
+    }
+
+    fn volume_of(&self, claim: &str) -> String {
+        self.world
+            .objects()
+            .get(&key_of(claim))
+            .map(|claim| volume_key(&claim.value()).name.to_string())
+            .unwrap_or_default()
+    }
+
+    fn write_rows(&mut self) {
+        let row = self.world.now.as_millisecond().unsigned_abs();
+        for ordinal in 0..3 {
+            let volumes = ["data", "wal"].map(|name| self.volume_of(&format!("default/{name}-db-{ordinal}")));
+            for machine in &mut self.world.machines {
+                let runs = volumes.iter().any(|volume| machine.used_volumes().contains(volume));
+                if runs && volumes.iter().all(|volume| machine.pause_of(volume) != Pause::Frozen) {
+                    for volume in &volumes {
+                        machine.disk().directories.entry(volume.clone()).or_default().push(row);
+                        self.rows.entry(volume.clone()).or_default().push(row);
+                    }
+                }
+            }
+        }
+    }
+
+    fn points(&self) -> Vec<Point> {
+        let mut points = Vec::new();
+        for one in self.world.repository.committed.values() {
+            match self.world.sabotage {
+                Some(Sabotage::OnlyClusterBackups) if !one.point.scope.is_cluster() => {}
+                Some(Sabotage::IgnoreDrills) => points.push(one.point.clone()),
+                _ => points.push(Point { drill: one.backup.drill, ..one.point.clone() }),
+            }
+        }
+        points
+    }
+
+    fn check(&mut self) -> Checked {
+        let objects = self.world.objects();
+        let points = self.points();
+        let points = &Vec::from_iter(&points);
+        let mut live: Claims = claims_in(&stead_planner::application::in_namespace(&objects, "default", KINDS));
+        if self.world.sabotage == Some(Sabotage::EachClaimAlone) {
+            live.iter_mut().for_each(|(name, claim)| claim.group.clone_from(name));
+        }
+        let node_of = |claim: &str| {
+            stead_node::node_of_directory(objects.get(&volume_key(&objects.get(&key_of(claim))?.value()))?)
+        };
+        let of_target = |target: Target| plan(points, &claims_of(points, &target), &|_| true);
+        for claim in stead_safety::assess(&objects, "default", &|_| None).into_iter().flat_map(|subject| subject.claims)
+        {
+            let name = &format!("default/{}", claim.name);
+            for verdict in claim.verdicts.iter().filter(|verdict| verdict.outcome == Outcome::FromCopy) {
+                let chosen = match verdict.hazard {
+                    Hazard::LostMachine => plan(points, &live, &|other| node_of(other) == node_of(name)),
+                    Hazard::LostSite => of_target(Target::default()),
+                    _ => of_target(
+                        verdict
+                            .command
+                            .iter()
+                            .find_map(|text| Target::parse(text.split(' ').nth(2)?, "default"))
+                            .unwrap_or_default(),
+                    ),
+                };
+                let promised = verdict.as_of.unwrap_or_default().as_millisecond().unsigned_abs();
+                self.count_rows(&chosen, name, promised)
+                    .map_err(|why| format!("Promised: after {:?}, {name} {why} ({})", verdict.hazard, verdict.why))?;
+                self.kept_promises += 1;
+            }
+            self.check_lost_disk(&plan(points, &live, &|other| other == name), name)?;
+        }
+        self.check_retention()
+    }
+
+    fn restored(&self, chosen: &Plan, claim: &str) -> Option<&Data> {
+        let backup = &self.world.repository.committed[&chosen.sources.get(claim)?.point.id];
+        backup.members.get(backup.saved.volume_of(claim)?.member.as_ref()?)
+    }
+
+    fn count_rows(&self, chosen: &Plan, claim: &str, promised: u64) -> Checked {
+        let written = self.rows.get(&self.volume_of(claim)).cloned().unwrap_or_default();
+        let due = written.partition_point(|row| *row < promised);
+        let restored = self.restored(chosen, claim).cloned().unwrap_or_default();
+        if !restored.starts_with(&written[..due]) {
+            return Err(format!("gets {} rows, and not its first {due}", restored.len()));
+        }
+        let backup = chosen.sources.get(claim).map(|source| &self.world.repository.committed[&source.point.id].backup);
+        match backup.filter(|backup| Point::of_listing(backup).has_failed_drill()) {
+            Some(backup) => Err(format!("comes from {}, which has failed its drill", backup.name)),
+            None => Ok(()),
+        }
+    }
+
+    fn check_lost_disk(&self, chosen: &Plan, lost: &str) -> Checked {
+        let other = lost.replace("wal", "data");
+        let has_pod = self.world.objects().find(POD, "default", lost.split_once('-').unwrap_or_default().1).is_some();
+        let Some(log) = self.restored(chosen, lost).filter(|_| has_pod) else { return Ok(()) };
+        let data = self.restored(chosen, &other).or(self.rows.get(&self.volume_of(&other)));
+        if data.is_some_and(|data| data != log) && chosen.sources[lost].doubt.is_none() {
+            return Err(format!("OneMoment: after the loss of {lost}, {other} has other rows"));
+        }
+        Ok(())
+    }
+
+    fn check_retention(&mut self) -> Checked {
+        let scheduled = self.world.repository.committed.values().filter(|one| one.backup.name.starts_with("often"));
+        let saved: BTreeSet<String> =
+            scheduled.filter_map(|one| Some(one.saved.volume_of("default/data-db-0")?.name.clone())).collect();
+        if let Some(volume) = self.once_saved.difference(&saved).next() {
+            return Err(format!("Intact: the last backup of {volume} has expired"));
+        }
+        // A claim that went during the upload has no name of a volume there.
+        self.once_saved.extend(saved.into_iter().filter(|volume| self.rows.contains_key(volume)));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SABOTAGES: [(Sabotage, &str); 4] = [
+        (Sabotage::OnlyClusterBackups, "Promised"),
+        (Sabotage::EachClaimAlone, "OneMoment"),
+        (Sabotage::IgnoreDrills, "has failed its drill"),
+        (Sabotage::ForgetClaims, "Intact"),
+    ];
+
+    #[test]
+    fn each_fault_is_found_when_its_fix_is_taken_out() {
+        for (fault, rule) in SABOTAGES {
+            let found = (0..20).find_map(|seed| run(seed, Some(fault), false).err());
+            assert!(found.as_ref().is_some_and(|why| why.contains(rule)), "{fault:?}: {found:?}");
+        }
+    }
+}
