@@ -56,7 +56,7 @@ pub enum Spelling {
     /// As in the environment, or in a file of its own.
     #[default]
     Literal,
-    /// As in a line of `NAME=VALUE`, or a Secret made of that: quotes and spaces around it do not count.
+    /// As in a line of `NAME=VALUE`, or a Secret made of that: quotes, spaces and a comment do not count.
     EnvFile,
 }
 
@@ -108,11 +108,11 @@ impl Access {
 }
 
 impl Spelling {
-    /// A new repository gets the first. Earlier releases have created repositories with either.
+    /// A new repository gets the first. Earlier releases have created repositories with each.
     pub fn readings(self, password: &str) -> Vec<&str> {
         let mut readings = match self {
-            Spelling::Literal => vec![password, unquoted(password)],
-            Spelling::EnvFile => vec![unquoted(password), password],
+            Spelling::Literal => vec![password, without_quotes(password), unquoted(password)],
+            Spelling::EnvFile => vec![unquoted(password), without_quotes(password), password],
         };
         readings.dedup();
         readings
@@ -163,8 +163,28 @@ impl BucketAccess {
     }
 }
 
-/// A value without the spaces and the pair of quotes around it.
+/// A value without the spaces and the pair of quotes around it, and without the comment after it.
 pub fn unquoted(value: &str) -> &str {
+    without_quotes(without_comment(value.trim()))
+}
+
+/// As in a shell, a comment begins with a `#` that follows a space and is outside of the quotes.
+fn without_comment(value: &str) -> &str {
+    // Several lines are the contents of a file, such as a bundle of certificates.
+    if value.contains('\n') {
+        return value;
+    }
+    for (index, _) in value.match_indices('#') {
+        let before = &value[..index];
+        let is_in_quotes = before.starts_with(['"', '\'']) && without_quotes(before) == before.trim();
+        if before.ends_with([' ', '\t']) && !is_in_quotes {
+            return before;
+        }
+    }
+    value
+}
+
+fn without_quotes(value: &str) -> &str {
     let value = value.trim();
     ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote)).unwrap_or(value)
 }
@@ -213,5 +233,27 @@ mod tests {
         assert_eq!(place("local:/mnt/b"), "/mnt/b");
         assert!(place("s3:https://nas").contains("names no bucket") && place("local:b").contains("is no repository"));
         assert_eq!(parse_settings("\nsecret").unwrap_err().to_string(), "line 2 is not NAME=VALUE");
+    }
+
+    #[test]
+    fn a_comment_is_no_part_of_a_value() {
+        for (written, meant) in [
+            ("\"horse\"  # also in the safe", "horse"),
+            ("horse\t# it's old", "horse"),
+            ("'a #1' # not 'b'", "a #1"),
+            ("\" #1\"", " #1"),
+            ("a#1", "a#1"),
+            ("#1", "#1"),
+            ("# CA #1\nPEM", "# CA #1\nPEM"),
+        ] {
+            assert_eq!(Spelling::EnvFile.readings(written)[0], meant);
+            assert_eq!(Spelling::Literal.readings(written)[0], written);
+        }
+    }
+
+    #[test]
+    fn a_password_that_was_stored_with_its_comment_is_tried_too() {
+        assert_eq!(Spelling::EnvFile.readings("'a' # b "), ["a", "'a' # b", "'a' # b "]);
+        assert_eq!(Spelling::EnvFile.readings("'a' # 'b'"), ["a", "a' # 'b", "'a' # 'b'"]);
     }
 }
