@@ -2,7 +2,7 @@
 //!
 //! The plan and the rules of timelines are the real ones. etcd is a model: a list of members and a log, which takes a
 //! write when most members reach each other. Servers lose power, are cut off and are restored from old backups, and
-//! the operator deletes Nodes. The checks are Accounted and OneCluster.
+//! the operator deletes Nodes. The checks are Accounted, MajorityStays and OneCluster.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use stead_recovery::findings::{Findings, Here, Machine, Reach, WorkingServer};
 use stead_recovery::plan::{Wishes, plan};
 use stead_recovery::step::Step;
-use stead_recovery::timeline::{Fork, RIVAL_TIMEOUT, Timeline};
+use stead_recovery::timeline::{Approval, Fork, Majority, RIVAL_TIMEOUT, Timeline};
 
 use crate::rng::Rng;
 
@@ -26,6 +26,8 @@ pub enum Sabotage {
     NoPolling,
     /// A server that gives way compares from the last fork only.
     LastForkOnly,
+    /// Every recovery is recorded as confirmed.
+    AllConfirmed,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,6 +46,8 @@ struct Side {
     log: Vec<u64>,
     /// A restored server has no etcd that others could join.
     is_single: bool,
+    /// The side that was taking writes when a script forked this one from it.
+    split_from: Option<usize>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -71,6 +75,8 @@ struct World {
     servers: Vec<Server>,
     backup: Side,
     writes: u64,
+    /// The time of each write, by its number.
+    times: Vec<Timestamp>,
     saved: BTreeSet<u64>,
     sabotage: Option<Sabotage>,
 }
@@ -94,6 +100,7 @@ pub fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<Outcome, String> {
         servers: vec![Server::default(); count],
         backup: first,
         writes: 0,
+        times: Vec::new(),
         saved: BTreeSet::new(),
         sabotage,
     };
@@ -107,7 +114,7 @@ impl World {
             if self.rng.percent(15) {
                 self.inject();
             }
-            self.tick();
+            self.tick()?;
         }
         for server in &mut self.servers {
             server.partition = 0;
@@ -116,11 +123,11 @@ impl World {
             }
         }
         for _ in 0..SETTLE_SECONDS {
-            self.tick();
+            self.tick()?;
         }
         let mut writing = BTreeSet::new();
         for _ in 0..2 * RIVAL_TIMEOUT.as_secs() {
-            self.tick();
+            self.tick()?;
             writing.extend(self.indices().filter(|index| self.works(*index)));
         }
         // Two sides cannot find each other if each had deleted the other's Nodes before its fork.
@@ -175,27 +182,63 @@ impl World {
         former.filter(|other| *other != index && self.reaches(index, *other) && self.works(*other)).collect()
     }
 
-    fn tick(&mut self) {
+    fn now(&self) -> Timestamp {
+        Timestamp::from_second(self.second as i64).unwrap_or_default()
+    }
+
+    fn last_write(&self, log: &[u64]) -> Timestamp {
+        log.last().map(|write| self.times[*write as usize]).unwrap_or_default()
+    }
+
+    fn majority(&self, index: usize) -> Majority {
+        if self.quorum(index).is_empty() {
+            Majority::RanUntil(self.last_write(&self.side(index).log[..self.servers[index].revision]))
+        } else {
+            Majority::Runs
+        }
+    }
+
+    fn tick(&mut self) -> Result<(), String> {
         self.second += 1;
         for index in self.indices() {
             if self.servers[index].process != Process::Off && self.rng.percent(60) {
-                self.keep_member(index);
+                self.keep_member(index)?;
+                self.give_way_to_majority(index);
                 self.keep_to_one_cluster(index);
                 self.write(index);
             }
         }
+        Ok(())
     }
 
-    /// A list of members without this one wins.
-    fn keep_member(&mut self, index: usize) {
+    /// A list of members without this one wins, unless the own timeline prevails.
+    fn keep_member(&mut self, index: usize) -> Result<(), String> {
         let has_gone_on = |other: &usize| {
             let side = self.side(*other);
             self.reaches(index, *other)
                 && !side.is_single
                 && !side.members.contains(&index)
                 && !self.quorum(*other).is_empty()
+                && !self.side(index).timeline.prevails_over(&side.timeline, self.majority(index))
         };
         if let Some(other) = self.side(index).members.iter().copied().find(has_gone_on) {
+            let has_kept_running = self.works(index) && self.side(index).timeline.pauses.is_empty();
+            if has_kept_running && self.side(other).split_from == Some(self.servers[index].side) {
+                return Err(format!("MajorityStays: server {index} gives way to the unconfirmed recovery of {other}"));
+            }
+            self.join(index, self.servers[other].side);
+        }
+        Ok(())
+    }
+
+    fn give_way_to_majority(&mut self, index: usize) {
+        let own = &self.side(index).timeline;
+        let prevails = |other: &usize| {
+            !self.side(*other).is_single && self.side(*other).timeline.prevails_over(own, Majority::Runs)
+        };
+        if self.servers[index].process == Process::Waiting
+            && let Some(other) = self.ask(index, own).into_iter().find(prevails)
+        {
             self.join(index, self.servers[other].side);
         }
     }
@@ -208,11 +251,14 @@ impl World {
         let may_start = others.iter().all(|other| own.is_same(other)) || self.sabotage == Some(Sabotage::NoAsking);
         let has_rival = others.iter().any(|other| own.stands_by_for(other, &running));
         let has_quorum = !self.quorum(index).is_empty();
+        let last_write = self.last_write(&self.side(index).log);
+        let now = self.now();
         let server = &mut self.servers[index];
         if server.process == Process::Waiting {
             server.rival_since = None;
             if may_start && has_quorum {
                 server.process = Process::Serving;
+                self.sides[server.side].timeline.note_start(last_write, now);
             }
         } else if !has_rival || self.sabotage == Some(Sabotage::NoPolling) {
             server.rival_since = None;
@@ -226,6 +272,7 @@ impl World {
             return;
         }
         let members = self.quorum(index);
+        self.times.push(self.now());
         let log = &mut self.sides[self.servers[index].side].log;
         log.push(self.writes);
         self.writes += 1;
@@ -249,11 +296,16 @@ impl World {
         self.sides[side].members.insert(index);
     }
 
-    fn fork(&mut self, index: usize, mut side: Side) {
-        let time = Timestamp::from_second(self.second as i64).unwrap_or_default();
-        let fork = Fork { time, id: self.rng.word() as u32, revision: side.log.len() as u64 };
+    fn fork(&mut self, index: usize, mut side: Side, mut approval: Approval) {
+        let old = self.servers[index].side;
+        let is_running = self.indices().any(|other| self.servers[other].side == old && self.works(other));
+        side.split_from = (is_running && approval == Approval::Unconfirmed).then_some(old);
+        if self.sabotage == Some(Sabotage::AllConfirmed) {
+            approval = Approval::Confirmed;
+        }
+        let fork = Fork { time: self.now(), id: self.rng.word() as u32, revision: side.log.len() as u64, approval };
         let former_servers = std::mem::take(&mut side.members).into_iter().map(address).collect();
-        side.timeline.extend(&Timeline { forks: vec![fork], former_servers });
+        side.timeline.extend(&Timeline { forks: vec![fork], former_servers, ..Timeline::default() });
         if self.ask(index, &side.timeline).is_empty() {
             self.sides.push(side);
             self.join(index, self.sides.len() - 1);
@@ -269,7 +321,7 @@ impl World {
             6 if self.works(index) => self.backup = self.side(index).clone(),
             7 => {
                 let is_single = self.rng.percent(50);
-                self.fork(index, Side { is_single, ..self.backup.clone() });
+                self.fork(index, Side { is_single, ..self.backup.clone() }, Approval::Confirmed);
             }
             _ => self.recover(index),
         }
@@ -314,7 +366,8 @@ impl World {
                 Step::GoOnAlone => {
                     let mut side = self.side(index).clone();
                     side.log.truncate(self.servers[index].revision);
-                    return self.fork(index, side);
+                    let approval = if self.rng.percent(50) { Approval::Confirmed } else { Approval::Unconfirmed };
+                    return self.fork(index, side, approval);
                 }
                 Step::GiveUp { node, .. } => {
                     self.sides[self.servers[index].side].members.retain(|member| member.to_string() != node);
@@ -331,7 +384,7 @@ mod tests {
 
     #[test]
     fn seeds_fork_and_save_writes() {
-        let outcomes: Vec<Outcome> = (0..20).map(|seed| run(seed, None).unwrap()).collect();
+        let outcomes: Vec<Outcome> = (0..200).map(|seed| run(seed, None).unwrap()).collect();
         assert!(outcomes.iter().any(|one| one.forks > 1 && one.saved > 0), "{outcomes:?}");
     }
 
@@ -341,6 +394,7 @@ mod tests {
             (Sabotage::NoAsking, "OneCluster"),
             (Sabotage::NoPolling, "OneCluster"),
             (Sabotage::LastForkOnly, "Accounted"),
+            (Sabotage::AllConfirmed, "MajorityStays"),
         ] {
             let mut failures = (0..500).filter_map(|seed| run(seed, Some(sabotage)).err());
             assert!(failures.any(|failure| failure.contains(invariant)), "{sabotage:?} does not break {invariant}");

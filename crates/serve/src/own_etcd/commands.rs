@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use stead_etcd::OwnEtcd;
+use stead_recovery::timeline::Approval;
 
 use crate::config::{Config, open_own_etcd};
 use crate::recovery::{given_up, timeline};
@@ -23,13 +24,13 @@ pub fn check_quorum_is_lost(dir: &Path) -> Result<()> {
 
 /// Makes the member of a stopped server the only one, with its own data or that of a snapshot. If it is interrupted, it
 /// can be run again.
-pub fn recover(dir: &Path, snapshot: Option<&Path>) -> Result<()> {
+pub fn recover(dir: &Path, snapshot: Option<&Path>, approval: Approval) -> Result<()> {
     let _lock = crate::process::take_lock(dir)?;
     let etcd = open_own_etcd(dir)?;
     let port = Config::read(dir)?.context("the cluster's settings are missing")?.api_port;
     let servers = etcd.peers().into_iter().map(|peer| SocketAddrV4::new(peer, port)).collect();
     crate::process::new_runtime()?
-        .block_on(etcd.recover(snapshot, |revision| timeline::note_fork(dir, revision, servers)))
+        .block_on(etcd.recover(snapshot, |revision| timeline::note_fork(dir, revision, servers, approval)))
 }
 
 /// Sets the objects of a stopped server aside, so that its next start joins this member. If it is interrupted, it can

@@ -9,11 +9,12 @@ use std::net::SocketAddrV4;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use stead_control::names::{NAMESPACE, NODE};
+use jiff::Timestamp;
+use stead_control::names::{LEASE, NAMESPACE, NODE};
 use stead_io::files::write_private;
 use stead_json::{Value, json};
 use stead_kinds::machine::{ENDPOINT, NODE_LEASES, SERVER};
-use stead_recovery::timeline::{ANNOTATION, Fork, Timeline};
+use stead_recovery::timeline::{ANNOTATION, Approval, Fork, Timeline};
 use stead_store::Snapshot;
 use stead_store_disk::exported;
 
@@ -39,6 +40,13 @@ pub(super) fn of_objects(objects: &Snapshot) -> Timeline {
     objects.find(NAMESPACE, "", NODE_LEASES).map(|namespace| of_namespace(&namespace.value())).unwrap_or_default()
 }
 
+/// When a server has last renewed the Lease of its node, which each does every few seconds.
+pub(super) fn last_write(objects: &Snapshot) -> Option<Timestamp> {
+    let servers = objects.list(NODE, "").filter(|node| node.meta.annotation(SERVER).is_some());
+    let leases = servers.filter_map(|node| objects.find(LEASE, NODE_LEASES, &node.key.name));
+    leases.filter_map(|lease| lease.value()["spec"]["renewTime"].as_str()?.parse().ok()).max()
+}
+
 /// The timeline on which the next start would run.
 pub(super) fn of_directory(dir: &Path) -> Result<Timeline> {
     let mut timeline = read(&dir.join(MIRROR))?;
@@ -51,12 +59,17 @@ pub(crate) fn is_new(dir: &Path) -> bool {
     dir.join(NEXT_TIMELINE).exists()
 }
 
-pub(crate) fn note_fork(dir: &Path, revision: u64, former_servers: Vec<SocketAddrV4>) -> Result<()> {
-    let fork = Fork { time: stead_io::clock::now(), id: stead_io::random::number()? as u32, revision };
+pub(crate) fn note_fork(
+    dir: &Path,
+    revision: u64,
+    former_servers: Vec<SocketAddrV4>,
+    approval: Approval,
+) -> Result<()> {
+    let fork = Fork { time: stead_io::clock::now(), id: stead_io::random::number()? as u32, revision, approval };
     let mut next = read(&dir.join(NEXT_TIMELINE))?;
     // The objects of a snapshot may not know of an earlier fork.
     next.extend(&Timeline { forks: Vec::new(), ..read(&dir.join(MIRROR))? });
-    next.extend(&Timeline { forks: vec![fork], former_servers });
+    next.extend(&Timeline { forks: vec![fork], former_servers, ..Timeline::default() });
     write_private(&dir.join(NEXT_TIMELINE), &serde_json::to_vec(&next)?)
 }
 
@@ -82,7 +95,11 @@ pub fn note_restore(dir: &Path, mut servers: Vec<SocketAddrV4>) -> Result<()> {
             servers.extend(annotations[ENDPOINT].as_str().and_then(|text| text.parse::<SocketAddrV4>().ok()));
         }
     }
-    if servers.is_empty() { Ok(()) } else { note_fork(dir, head["revision"].as_u64().unwrap_or(0), servers) }
+    if servers.is_empty() {
+        Ok(())
+    } else {
+        note_fork(dir, head["revision"].as_u64().unwrap_or(0), servers, Approval::Confirmed)
+    }
 }
 
 /// For a server that has set its objects aside.
@@ -95,13 +112,20 @@ pub(crate) fn forget(dir: &Path) -> Result<()> {
     Ok(File::open(dir)?.sync_all()?)
 }
 
-/// Writes a noted fork into the objects, and their timeline into the mirror.
+/// Writes a noted fork or a pause into the objects, and their timeline into the mirror.
 pub(crate) async fn announce(server: &Server, dir: &Path) -> Result<Timeline> {
-    let mut timeline = of_objects(&server.plane.head().store.snapshot);
-    if is_new(dir) {
+    let objects = server.plane.head().store.snapshot.clone();
+    let mut timeline = of_objects(&objects);
+    let has_paused = server.role.own_etcd().is_some()
+        && last_write(&objects).is_some_and(|time| timeline.note_start(time, stead_io::clock::now()));
+    if is_new(dir) || has_paused {
         timeline.extend(&read(&dir.join(NEXT_TIMELINE))?);
         let annotations = json!({ANNOTATION: serde_json::to_string(&timeline)?});
-        server.annotate_namespace(NODE_LEASES, annotations).await.context("record the recovery")?;
+        match server.annotate_namespace(NODE_LEASES, annotations).await.context("record the timeline") {
+            // A server has to start on a full etcd.
+            Err(error) if !is_new(dir) => tracing::warn!("{error:#}"),
+            outcome => outcome?,
+        }
     }
     if timeline != read(&dir.join(MIRROR))? {
         write_private(&dir.join(MIRROR), &serde_json::to_vec(&timeline)?)?;
@@ -111,4 +135,16 @@ pub(crate) async fn announce(server: &Server, dir: &Path) -> Result<Timeline> {
         File::open(dir)?.sync_all()?;
     }
     Ok(timeline)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fork_that_was_stored_without_an_approval_counts_as_confirmed() {
+        let stored = r#"{"forks":[{"time":"2026-05-01T10:00:00Z","id":7,"revision":9}],"formerServers":[]}"#;
+        let timeline = of_namespace(&json!({"metadata": {"annotations": {ANNOTATION: stored}}}));
+        assert_eq!(timeline.forks[0].approval, Approval::Confirmed);
+    }
 }

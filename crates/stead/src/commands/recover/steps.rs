@@ -10,6 +10,7 @@ use stead_io::addresses::is_local;
 use stead_json::Value;
 use stead_recovery::findings::{Here, Reach, Saved};
 use stead_recovery::step::Step;
+use stead_recovery::timeline::Approval;
 use stead_serve::config::Config;
 use stead_serve::own_etcd::commands;
 use stead_serve::recovery::rivals::refuse_second_cluster;
@@ -43,8 +44,8 @@ pub fn take(asked: &Recover, look: &Look, step: &Step) -> Result<()> {
             restart_around(dir, &[], || commands::rejoin(dir, *server.ip()))?;
             servers::wait_for_vote(dir)?;
         }
-        Step::GoOnAlone => go_on_alone(dir, None)?,
-        Step::RestoreSnapshot(saved) => go_on_alone(dir, Some(Path::new(&saved.place)))?,
+        Step::GoOnAlone => go_on_alone(dir, None, Approval::Confirmed)?,
+        Step::RestoreSnapshot(saved) => go_on_alone(dir, Some(Path::new(&saved.place)), Approval::Confirmed)?,
         Step::RestoreObjects(backup) => {
             restore(look, &Restore { keep_volumes: true, ..flags_for(asked, backup) })?;
             site::keep_keys(asked, &look.catalog)?;
@@ -63,9 +64,9 @@ pub fn take(asked: &Recover, look: &Look, step: &Step) -> Result<()> {
     Ok(())
 }
 
-fn go_on_alone(dir: &Path, snapshot: Option<&Path>) -> Result<()> {
+fn go_on_alone(dir: &Path, snapshot: Option<&Path>, approval: Approval) -> Result<()> {
     commands::check_quorum_is_lost(dir)?;
-    progress::during("recovering", |_| restart_around(dir, &[], || commands::recover(dir, snapshot)))
+    progress::during("recovering", |_| restart_around(dir, &[], || commands::recover(dir, snapshot, approval)))
 }
 
 /// Without a terminal and further flags, the command recovers a lost quorum unasked, and gives up nothing else.
@@ -76,7 +77,7 @@ pub fn go_on_as_scripts_expect(asked: &Recover, look: &Look) -> Result<bool> {
     if !is_due || !found.is_ha || found.working_server.is_some() {
         return Ok(false);
     }
-    go_on_alone(&asked.cluster.data_dir, asked.snapshot.as_deref())?;
+    go_on_alone(&asked.cluster.data_dir, asked.snapshot.as_deref(), Approval::Unconfirmed)?;
     tell!("this server runs the cluster alone; all nodes and volumes are kept");
     tell!("the other servers come back when they start; another `stead recover` gives up those that are lost");
     Ok(true)
