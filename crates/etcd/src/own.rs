@@ -10,6 +10,7 @@ pub mod maintenance;
 mod peer_sockets;
 pub mod process;
 mod program;
+pub mod rivals;
 mod start;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +18,7 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
@@ -58,6 +59,7 @@ pub struct OwnEtcd {
     registries: stead_host::Registries,
     record: Mutex<Record>,
     process: Mutex<Option<Process>>,
+    overruled: Mutex<BTreeMap<Ipv4Addr, Instant>>,
     /// For `stead status`.
     pub status: watch::Sender<Status>,
 }
@@ -140,6 +142,7 @@ impl OwnEtcd {
             registries,
             record: Mutex::new(record),
             process: Mutex::default(),
+            overruled: Mutex::default(),
             status: Default::default(),
         })
     }
@@ -180,7 +183,10 @@ impl OwnEtcd {
     }
 
     pub fn options(&self) -> EtcdOptions {
-        self.options_for(&self.addresses())
+        let overruled = self.overruled();
+        let mut members = self.addresses();
+        members.retain(|member| !overruled.contains_key(member));
+        self.options_for(&members)
     }
 
     fn options_for(&self, members: &[Ipv4Addr]) -> EtcdOptions {

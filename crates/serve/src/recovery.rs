@@ -2,7 +2,9 @@
 //!
 //! `timeline.rs` stores the forks, `rivals.rs` asks the servers that were left behind, and `given_up.rs` saves the
 //! writes of the side that gives way. `survey.rs` finds out for `stead recover` what this machine has.
+//! `dispute.rs` is the view of a server that was left behind.
 
+pub(crate) mod dispute;
 pub(crate) mod given_up;
 pub mod rivals;
 mod stored;

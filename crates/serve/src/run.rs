@@ -219,9 +219,10 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
             Arc::clone(servers).follow_keys(Arc::clone(&server), Arc::clone(&certificates)),
         );
         if let Some(own) = own_etcd {
+            let judge = recovery::dispute::judge(dir, &config);
             task::spawn_on(
                 runtime.handle(),
-                crate::own_etcd::keeper::run(Arc::clone(own), Arc::clone(&server), Arc::clone(servers)),
+                crate::own_etcd::keeper::run(Arc::clone(own), Arc::clone(&server), Arc::clone(servers), judge),
             );
         }
     }

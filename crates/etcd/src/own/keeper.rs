@@ -9,6 +9,7 @@ use stead_io::etcd_status::{Member, MemberState};
 use stead_io::task;
 use stead_store_etcd::Error;
 
+use super::rivals::Judge;
 use super::{ANSWER_WAIT, OwnEtcd, Survey, peer_url};
 use crate::membership::{self, Situation, Step, is_of};
 use crate::{Client, EtcdMember};
@@ -45,11 +46,11 @@ impl OwnEtcd {
     }
 
     /// Asks all known members, and updates the record of peers and the status.
-    pub async fn find_quorum(&self, own_address: Ipv4Addr) -> Result<Quorum> {
+    pub async fn find_quorum(&self, own_address: Ipv4Addr, judge: &Judge) -> Result<Quorum> {
         let name = self.name();
         let is_own = |member: &EtcdMember| is_of(member, &name, own_address);
         self.certify(Some(own_address))?;
-        let survey = self.survey(self.addresses()).await;
+        let survey = self.judged_survey(judge, is_own).await?;
         // A list without this member wins: its own quorum may be one that was given up as lost.
         let Some((&asked, members)) = survey.iter().min_by_key(|(_, members)| members.iter().any(is_own)) else {
             self.status.send_modify(|status| status.members.clear());

@@ -2,14 +2,16 @@
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde::{Deserialize, Serialize};
 use stead_io::files;
 
 use super::process::founding_flags;
+use super::rivals::Judge;
 use super::{AUTHORITY, OwnEtcd, Record, program, retire, set_aside};
 use crate::Client;
 
@@ -68,9 +70,9 @@ impl OwnEtcd {
 
     /// Asks the others before the own member runs, and again while it waits: they may have gone on without it.
     /// `check` can refuse the cluster that was found.
-    pub async fn reach_quorum(&self, check: impl AsyncFn(&Client) -> Result<()>) -> Result<()> {
+    pub async fn reach_quorum(&self, judge: &Judge, check: impl AsyncFn(&Client) -> Result<()>) -> Result<()> {
         loop {
-            let survey = self.survey(self.addresses()).await;
+            let survey = self.judged_survey(judge, |member| member.name == self.name()).await?;
             if let Some(asked) = survey.keys().next() {
                 check(&*self.client(*asked)?).await?;
             }
@@ -95,24 +97,51 @@ impl OwnEtcd {
         self.survey(self.record().peers).await.into_keys().next()
     }
 
+    /// Returns a directory with the data of a new cluster that has only this member.
+    fn unpack(&self, snapshot: &Path) -> Result<PathBuf> {
+        let restored = self.path("restored");
+        let mut command = program::command(&self.restorer()?);
+        let _ = stead_io::tree::remove(&restored);
+        command.args(["snapshot", "restore"]).arg(std::path::absolute(snapshot)?).args(founding_flags(&self.name())?);
+        let done = command.args(["--name", &self.name(), "--data-dir"]).arg(&restored).output()?;
+        ensure!(
+            done.status.success(),
+            "restore {}: {}",
+            snapshot.display(),
+            String::from_utf8_lossy(&done.stderr).lines().last().unwrap_or_default()
+        );
+        Ok(restored)
+    }
+
+    /// Moves the stopped member's data into a cluster with a new id, which the other members ignore. Under the old id
+    /// a recovered member tells them that they are removed, and they exit even if they have a quorum.
+    /// `note_fork` comes first, because the member has a quorum of its own from then on.
+    pub async fn recover_under_new_id(&self, note_fork: impl FnOnce(u64) -> Result<()>) -> Result<()> {
+        let data = self.path("data");
+        let workspace = stead_host::workspace::Workspace::create(&self.data_dir)?;
+        let snapshot = workspace.directory().join("snapshot.db");
+        let mut inspection = self.inspect(&data)?;
+        if let Some(why) = inspection.refusal().await? {
+            anyhow::bail!(why);
+        }
+        let mut file = tokio::fs::File::options().write(true).create_new(true).mode(0o600).open(&snapshot).await?;
+        inspection.client.snapshot(&mut file).await?;
+        let revision = stead_store_etcd::committed(&*inspection.client).await?;
+        drop(inspection);
+        let restored = self.unpack(&snapshot)?;
+        stead_file_tree::copy::sync_file_systems([restored.clone()])?;
+        note_fork(revision)?;
+        renameat_with(CWD, &restored, CWD, &data, RenameFlags::EXCHANGE)?;
+        fs::File::open(self.path(""))?.sync_all()?;
+        let _ = stead_io::tree::remove(&restored);
+        self.change(|record| record.peers.clear())
+    }
+
     /// Makes this member the only one, with its own data or that of a snapshot. It blocks while it restores.
     /// `note_fork` gets the revision from which it goes on.
     pub async fn recover(&self, snapshot: Option<&Path>, note_fork: impl FnOnce(u64) -> Result<()>) -> Result<()> {
         if let Some(snapshot) = snapshot {
-            let restored = self.path("restored");
-            let mut command = program::command(&self.restorer()?);
-            let _ = stead_io::tree::remove(&restored);
-            command
-                .args(["snapshot", "restore"])
-                .arg(std::path::absolute(snapshot)?)
-                .args(founding_flags(&self.name())?);
-            let done = command.args(["--name", &self.name(), "--data-dir"]).arg(&restored).output()?;
-            ensure!(
-                done.status.success(),
-                "restore {}: {}",
-                snapshot.display(),
-                String::from_utf8_lossy(&done.stderr).lines().last().unwrap_or_default()
-            );
+            let restored = self.unpack(snapshot)?;
             set_aside(&self.path("data"))?;
             files::rename(&restored, &self.path("data"))?;
         }

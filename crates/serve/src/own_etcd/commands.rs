@@ -28,9 +28,17 @@ pub fn recover(dir: &Path, snapshot: Option<&Path>, approval: Approval) -> Resul
     let _lock = crate::process::take_lock(dir)?;
     let etcd = open_own_etcd(dir)?;
     let port = Config::read(dir)?.context("the cluster's settings are missing")?.api_port;
-    let servers = etcd.peers().into_iter().map(|peer| SocketAddrV4::new(peer, port)).collect();
-    crate::process::new_runtime()?
-        .block_on(etcd.recover(snapshot, |revision| timeline::note_fork(dir, revision, servers, approval)))
+    let servers: Vec<_> = etcd.peers().into_iter().map(|peer| SocketAddrV4::new(peer, port)).collect();
+    let note_fork = |revision| timeline::note_fork(dir, revision, servers.clone(), approval);
+    let runtime = crate::process::new_runtime()?;
+    // A snapshot always gets a new id.
+    if approval == Approval::Unconfirmed && snapshot.is_none() && etcd.has_peers() {
+        let Err(error) = runtime.block_on(etcd.recover_under_new_id(note_fork)) else { return Ok(()) };
+        stead_io::logging::warn(format_args!(
+            "this recovery will stop the other servers if they still run, because etcd keeps its id: {error:#}"
+        ));
+    }
+    runtime.block_on(etcd.recover(snapshot, note_fork))
 }
 
 /// Sets the objects of a stopped server aside, so that its next start joins this member. If it is interrupted, it can

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use stead_api::{Request, Status, Verb};
+use stead_etcd::own::rivals::Judge;
 use stead_etcd::own::{OwnEtcd, Progress, maintenance};
 use stead_io::task;
 use stead_kinds::machine::SERVER;
@@ -25,21 +26,22 @@ fn server_nodes(server: &Server) -> BTreeMap<String, Ipv4Addr> {
     nodes.filter_map(|node| Some((node.key.name.to_string(), *crate::peers::remote::endpoint(node)?.ip()))).collect()
 }
 
-pub(crate) async fn run(etcd: Arc<OwnEtcd>, server: Arc<Server>, servers: Arc<Servers>) {
+pub(crate) async fn run(etcd: Arc<OwnEtcd>, server: Arc<Server>, servers: Arc<Servers>, judge: Judge) {
     task::spawn(maintenance::run(Arc::clone(&etcd)));
     let mut nodes = server.plane.changes("nodes");
     loop {
         let before = server_nodes(&server);
-        let outcome = step(&etcd, &server, &servers).await;
+        let outcome = step(&etcd, &server, &servers, &judge).await;
         etcd.status.send_modify(|status| status.trouble = outcome.as_ref().err().map(|error| format!("{error:#}")));
         let pause = if matches!(outcome, Ok(Progress::Settled)) { AT_REST } else { DURING_CHANGE };
         let _ = tokio::time::timeout(pause, nodes.wait_for(|_| server_nodes(&server) != before)).await;
     }
 }
 
-async fn step(etcd: &Arc<OwnEtcd>, server: &Server, servers: &Servers) -> Result<Progress> {
-    let quorum = etcd.find_quorum(*servers.address().ip()).await?;
+async fn step(etcd: &Arc<OwnEtcd>, server: &Server, servers: &Servers, judge: &Judge) -> Result<Progress> {
+    let quorum = etcd.find_quorum(*servers.address().ip(), judge).await;
     servers.etcd().set_options(etcd.options());
+    let quorum = quorum?;
     // A Node is made before its member, so this shows the Nodes of all that are listed.
     servers.catch_up().await.map_err(|status| anyhow!(status.message))?;
     let nodes = server_nodes(server);

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use stead_etcd::EtcdOptions;
@@ -11,9 +11,11 @@ use tokio::runtime::Runtime;
 
 use super::waiting::{self, Waiting};
 use crate::config::{Config, Options};
-use crate::recovery::{rivals, timeline};
+use crate::recovery::{dispute, rivals, timeline};
 
 const RIVAL_POLL_EVERY: Duration = Duration::from_secs(1);
+/// A majority that has only just formed may have a server that is giving way to this one.
+const MAJORITY_STABLE_FOR: Duration = Duration::from_secs(8);
 
 /// `None` for a cluster that has no such etcd and asks for none. `is_waiting` is called if the start has to wait
 /// for a quorum, or for a rival to end.
@@ -30,7 +32,7 @@ pub(crate) fn start(
     if is_single {
         retire(dir)?;
         runtime.block_on(waiting.during(None, async |why| {
-            while meets_rival(dir, why).await? {}
+            while meets_rival(dir, why).await?.is_some() {}
             Ok(())
         }))?;
     }
@@ -71,16 +73,24 @@ pub(crate) fn start(
     }
     if kept.is_some() && !is_single {
         runtime.block_on(waiting.during(Some(&etcd), async |why| {
+            let judge = dispute::judge(dir, &config);
+            let mut overruled_since = None;
             loop {
                 if etcd.has_peers() {
-                    etcd.reach_quorum(async |client| crate::servers::refuse_twin(client, &config).await).await?;
+                    etcd.reach_quorum(&judge, async |client| crate::servers::refuse_twin(client, &config).await)
+                        .await?;
                 }
                 if !etcd.has_data() {
                     return timeline::forget(dir);
                 }
                 // The member runs meanwhile, so servers that were left behind can find it and give way.
-                if !meets_rival(dir, why).await? {
-                    return Ok(());
+                let Some(rival) = meets_rival(dir, why).await? else { return Ok(()) };
+                if !rival.prevails_over(dir)? || !rival.can_be_joined(dir, &etcd.name()) {
+                    overruled_since = None;
+                } else if overruled_since.get_or_insert_with(Instant::now).elapsed() >= MAJORITY_STABLE_FOR {
+                    tracing::warn!("nobody has confirmed this server's recovery, so it joins {}", rival.address);
+                    etcd.stop();
+                    etcd.give_way_to(*rival.address.ip())?;
                 }
             }
         }))?;
@@ -91,13 +101,13 @@ pub(crate) fn start(
     Ok(Some(etcd))
 }
 
-async fn meets_rival(dir: &Path, why: &waiting::Reason) -> Result<bool> {
+async fn meets_rival(dir: &Path, why: &waiting::Reason) -> Result<Option<rivals::Working>> {
     // The servers of a new timeline were asked a moment ago.
     if timeline::is_new(dir) {
-        return Ok(false);
+        return Ok(None);
     }
-    let Some(rival) = rivals::find(dir).await? else { return Ok(false) };
+    let Some(rival) = rivals::find(dir).await? else { return Ok(None) };
     why.replace(format!("waiting, because {}", rival.objection()));
     tokio::time::sleep(RIVAL_POLL_EVERY).await;
-    Ok(true)
+    Ok(Some(rival))
 }

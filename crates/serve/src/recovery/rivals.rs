@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use stead_client::routes::status::{self, Status};
+use stead_client::routes::status::{self, RunningServer, Status};
+use stead_io::addresses::is_local;
 use stead_io::client::{Outbound, Peer};
 use stead_io::tls_client::{ClientIdentity, Trust};
 use stead_json::Value;
 use stead_kinds::machine::NODE_LEASES;
 use stead_pki::Pki;
-use stead_recovery::timeline::{RIVAL_TIMEOUT, Timeline};
+use stead_recovery::timeline::{Majority, RIVAL_TIMEOUT, Timeline};
 
 use super::timeline;
 use crate::Server;
@@ -33,6 +34,21 @@ pub(crate) struct Working {
 }
 
 impl Working {
+    /// Whether the server of this directory and name could become a member of its etcd.
+    pub fn can_be_joined(&self, dir: &Path, name: &str) -> bool {
+        let is_namesake = |other: &RunningServer| {
+            let address = other.address.parse::<SocketAddrV4>().ok();
+            other.name == *name && address.is_some_and(|address| !is_local((*address.ip()).into()))
+        };
+        self.status.etcd.is_some()
+            && dir.join("pki/etcd").exists()
+            && !self.status.servers.iter().flatten().any(is_namesake)
+    }
+
+    pub fn prevails_over(&self, dir: &Path) -> Result<bool> {
+        Ok(self.timeline.prevails_over(&timeline::of_directory(dir)?, Majority::Runs))
+    }
+
     pub fn objection(&self) -> String {
         format!(
             "the server at {} runs this cluster without this machine, which would become a second one; `stead recover` \

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use stead_api::Object;
-use stead_client::routes::status::RunningServer;
 use stead_control::facts::list;
 use stead_control::names::NODE;
 use stead_io::addresses::is_local;
@@ -174,15 +173,9 @@ fn ask_all(found: &mut Findings, dir: &Path, config: &Config) -> Result<()> {
     if rival.is_some() && matches!(found.here, Here::Stopped | Here::NoQuorum) {
         found.here = Here::Split;
     }
-    found.working_server = rival.or(working.first()).map(|server| {
-        let is_namesake = |other: &RunningServer| {
-            let address = other.address.parse::<SocketAddrV4>().ok();
-            other.name == *config.node_name(0) && address.is_some_and(|address| !is_local((*address.ip()).into()))
-        };
-        let can_be_joined = server.status.etcd.is_some()
-            && dir.join("pki/etcd").exists()
-            && !server.status.servers.iter().flatten().any(is_namesake);
-        WorkingServer { address: server.address, can_be_joined }
+    found.working_server = rival.or(working.first()).map(|server| WorkingServer {
+        address: server.address,
+        can_be_joined: server.can_be_joined(dir, &config.node_name(0)),
     });
     Ok(())
 }

@@ -128,6 +128,15 @@ fn old_servers_that_boot_first_save_their_writes() {
     cluster.sh("via b get configmap kept && ! grep common b/given-up/* && grep default/dropped b/given-up/*").ok();
     assert_eq!(cluster.kubectl("apply -f b/given-up").ok(), "configmap/order created\n");
 
+    // A script recovers a server that is only cut off.
+    rack.connect("c", false);
+    cluster.eventually("kubectl create configmap of-majority || kubectl get configmap of-majority");
+    cluster.eventually("stead status --data-dir c | grep 'no quorum'");
+    cluster.sh("on c stead recover --data-dir c && via c create configmap of-script").says("runs the cluster alone");
+    rack.connect("c", true);
+    cluster.eventually("via c get configmap of-majority && grep of-script c/given-up/*");
+    voters(cluster, "c", 3);
+
     // etcd refuses the data of one member.
     cluster.sh("stead down --data-dir c && truncate -s 5000 c/etcd/data/member/snap/db").ok();
     assert!(recover(cluster, "c", "").contains("done: take the objects from"));

@@ -80,6 +80,7 @@ pub fn go_on_as_scripts_expect(asked: &Recover, look: &Look) -> Result<bool> {
     go_on_alone(&asked.cluster.data_dir, asked.snapshot.as_deref(), Approval::Unconfirmed)?;
     tell!("this server runs the cluster alone; all nodes and volumes are kept");
     tell!("the other servers come back when they start; another `stead recover` gives up those that are lost");
+    tell!("nobody has confirmed this, so this server gives way if the others have kept running");
     Ok(true)
 }
 
