@@ -52,6 +52,9 @@ struct Record {
     peers: Vec<Ipv4Addr>,
     /// The release that has written the data, or that the other members run.
     version: Option<String>,
+    /// A command has let this server in, and it has not registered its Node yet.
+    #[serde(default)]
+    is_invited: bool,
 }
 
 pub struct OwnEtcd {
@@ -153,6 +156,14 @@ impl OwnEtcd {
 
     pub fn has_peers(&self) -> bool {
         !self.record().peers.is_empty()
+    }
+
+    pub fn is_invited(&self) -> bool {
+        self.record().is_invited
+    }
+
+    pub fn set_invited(&self, is_invited: bool) -> Result<()> {
+        self.change(|record| record.is_invited = is_invited)
     }
 
     fn path(&self, name: &str) -> PathBuf {

@@ -31,6 +31,7 @@ use crate::down::{Containers, Down};
 use crate::http::listen;
 use crate::link::Link;
 use crate::machines::REMOVED_GRACE;
+use crate::machines::taken_out::{self, WayBack};
 use crate::nodes::Nodes;
 use crate::plane_thread::PlaneHandle;
 use crate::{Role, Server, settings};
@@ -180,6 +181,7 @@ impl Running {
     fn take(&mut self, news: News) -> Result<()> {
         match news {
             News::FirstFrame => {
+                taken_out::forget(&self.dir);
                 let nodes = self.nodes.insert(Nodes::start(
                     &self.server,
                     &self.config,
@@ -202,9 +204,7 @@ impl Running {
             News::WentBack => Err(crate::process::start_anew()),
             News::Removed => {
                 self.stop(Containers::Stop { within: Some(REMOVED_GRACE) })?;
-                bail!(
-                    "the cluster no longer has this node; its volumes are kept: `stead join` brings it back, `stead delete` removes them"
-                )
+                bail!(taken_out::note(&self.dir, WayBack::JoinAsNode))
             }
         }
     }

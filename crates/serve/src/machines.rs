@@ -14,6 +14,7 @@ pub mod paths;
 pub(crate) mod restored;
 pub mod routes;
 pub(crate) mod server_marks;
+pub mod taken_out;
 pub mod transfer;
 pub mod welcome;
 mod wireguard;

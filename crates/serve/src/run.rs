@@ -8,6 +8,7 @@ use std::fs::File;
 use std::io::Write;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram, UnixStream};
+use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
@@ -25,6 +26,7 @@ use crate::auth::certificates::{self, Certificates, Follow};
 use crate::config::{Config, Options};
 use crate::down::{Containers, Down, finish, told_to_stop};
 use crate::http::listen;
+use crate::machines::taken_out::TakenOut;
 use crate::nodes::Nodes;
 use crate::plane_parts::{PlaneParts, open_plane};
 use crate::plane_thread::PlaneHandle;
@@ -52,6 +54,12 @@ pub fn run(options: &Options, follow: Follow) -> Result<()> {
             drop(starter);
             tell_init();
             until_stopped()
+        }
+        // After a failure the init system would start it again without end.
+        Err(error) if error.is::<TakenOut>() && options.notify.is_none() && crate::process::is_service() => {
+            tracing::warn!("{error}");
+            tell_init();
+            Ok(())
         }
         Err(error) => {
             starter.tell(&format!("error {error:#}"));
@@ -175,7 +183,13 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
             anyhow::bail!(rival.objection());
         }
     }
-    let config = runtime.block_on(crate::machines::own_node::register(&server, config, dir))?;
+    let config = match runtime.block_on(crate::machines::own_node::register(&server, config.clone(), options)) {
+        Err(error) if error.is::<TakenOut>() => {
+            stay_out(&server, &config, dir, &runtime)?;
+            return Err(error);
+        }
+        registered => registered?,
+    };
     runtime.block_on(crate::machines::restored::begin_roll_call(&server, dir, is_imported))?;
     let site = runtime.block_on(options.site.apply(&server, &config, &pki))?;
     let _ = server.admin.settings.set(settings::in_force(&Options { site, ..options.clone() }, &config));
@@ -238,6 +252,19 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
     let _ = watched.set(Arc::downgrade(&server));
     tracing::info!("the API server listens on {url}");
     Ok(Running { plane: thread, runtime, server, nodes, down, _lock: lock })
+}
+
+/// Does what a server that was taken out in its absence has missed.
+fn stay_out(server: &Server, config: &Config, dir: &Path, runtime: &tokio::runtime::Runtime) -> Result<()> {
+    if let Role::OneOfSeveral { servers, own_etcd: Some(etcd) } = &server.role {
+        let judge = recovery::dispute::judge(dir, config);
+        runtime.block_on(crate::own_etcd::keeper::finish_departure(etcd, server, servers, &judge));
+        recovery::given_up::save_all(server, config, dir);
+    }
+    if crate::config::has_remains(config) {
+        crate::node::sweep(dir)?;
+    }
+    Ok(())
 }
 
 /// What the main thread allocates stays in pages that no other thread can fill. Those of a thread that has ended pass

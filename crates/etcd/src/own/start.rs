@@ -39,7 +39,7 @@ impl Welcome {
         for (file, text) in KEY_FILES.iter().zip(self.keys) {
             files::write_private(&authority.join(file), text.as_bytes())?;
         }
-        OwnEtcd::create(data_dir, &self.record)
+        OwnEtcd::create(data_dir, &Record { is_invited: true, ..self.record })
     }
 }
 

@@ -50,6 +50,7 @@ pub fn rejoin(dir: &Path, member: Ipv4Addr) -> Result<()> {
         OwnEtcd::create_first(dir, config.node_name(0))?;
     }
     let etcd = OwnEtcd::open(dir, config.registries())?;
+    etcd.set_invited(true)?;
     etcd.give_way_to(member)?;
     Config { etcd: Some(etcd.options()), ..config }.save(dir)?;
     let store = dir.join("store");

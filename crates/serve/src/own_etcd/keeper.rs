@@ -53,6 +53,19 @@ async fn step(etcd: &Arc<OwnEtcd>, server: &Server, servers: &Servers, judge: &J
     Ok(progress)
 }
 
+/// For a start that finds its Node deleted. If etcd still counted its vote, the others might lose their quorum.
+pub(crate) async fn finish_departure(etcd: &Arc<OwnEtcd>, server: &Server, servers: &Servers, judge: &Judge) {
+    let departure = async {
+        while etcd.has_data() && !server_nodes(server).contains_key(&etcd.name()) {
+            let _ = step(etcd, server, servers, judge).await;
+            tokio::time::sleep(DURING_CHANGE).await;
+        }
+    };
+    if tokio::time::timeout(DEPARTURE_WAIT, departure).await.is_err() {
+        tracing::warn!("etcd may still have this server's member");
+    }
+}
+
 /// Waits until the member of a deleted Node is removed, and spares the others an election.
 pub(crate) async fn prepare_stop(etcd: &OwnEtcd, server: &Server) {
     if !server_nodes(server).contains_key(&etcd.name()) {

@@ -41,23 +41,26 @@ struct Difference {
 }
 
 pub fn save_in_background(server: &Arc<Server>, config: &Config, dir: &Path) {
-    for name in SET_ASIDE {
-        let aside = dir.join(name);
-        if !aside.exists() || aside.join(MARK).exists() || server.role.own_etcd().is_none() {
-            continue;
-        }
+    if server.role.own_etcd().is_some() {
         let server = Arc::clone(server);
         let config = config.clone();
         let dir = dir.to_owned();
-        std::thread::spawn(move || {
-            let text = match save(&server, &config, &dir, &aside) {
-                Ok(None) => return,
-                Ok(Some(file)) => describe(&file),
-                Err(error) => format!("{} may have writes that the cluster lacks: {error:#}", aside.display()),
-            };
-            tracing::warn!("{text}");
-            crate::node::events::warn_of_node(&server.plane, &config.node_name(0), "WritesGivenUp", &text);
-        });
+        std::thread::spawn(move || save_all(&server, &config, &dir));
+    }
+}
+
+pub fn save_all(server: &Server, config: &Config, dir: &Path) {
+    for aside in SET_ASIDE.map(|name| dir.join(name)) {
+        if !aside.exists() || aside.join(MARK).exists() {
+            continue;
+        }
+        let text = match save(server, config, dir, &aside) {
+            Ok(None) => continue,
+            Ok(Some(file)) => describe(&file),
+            Err(error) => format!("{} may have writes that the cluster lacks: {error:#}", aside.display()),
+        };
+        tracing::warn!("{text}");
+        crate::node::events::warn_of_node(&server.plane, &config.node_name(0), "WritesGivenUp", &text);
     }
 }
 

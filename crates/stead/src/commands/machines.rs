@@ -122,7 +122,9 @@ pub fn leave(cluster: &Cluster) -> Result<()> {
         && Client::new(dir).is_up()
         && progress::during("leaving", |_| lifecycle::leave_servers(dir))?
     {
-        tell!("this server has left; `stead up` brings it back with its volumes, and `stead delete` removes them");
+        tell!(
+            "this server has left; it keeps its volumes for another `stead join --server`, and `stead delete` removes them"
+        );
         name_what_stays(dir);
         return Ok(());
     }

@@ -127,6 +127,9 @@ fn picture(data_dir: &Path) -> Result<Picture> {
     let client = Client::new(data_dir);
     let mut lines = Vec::new();
     if !client.is_up() {
+        if let Some(advice) = stead_serve::machines::taken_out::advice(data_dir) {
+            bail!("stead is down, because {advice}");
+        }
         match super::lifecycle::has_cluster(data_dir) {
             true => bail!(
                 "the cluster in {} is down; `stead up` starts it, and `stead recover` helps if that fails",

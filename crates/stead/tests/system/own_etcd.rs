@@ -58,6 +58,13 @@ fn a_single_server_becomes_three_and_comes_back_from_each_loss() {
     voters(cluster, "a", 2);
 
     cluster.sh("on b stead leave --data-dir b").says("has left");
+    // Neither the server that has left nor the one that was deleted in its absence comes back by itself.
+    rack.connect("c", true);
+    for command in ["on b stead up --data-dir b", "on c stead up --data-dir c", "stead status --data-dir c"] {
+        let refusal = cluster.sh(command).fails();
+        assert!(refusal.contains("`stead token create --server --print-join-command`"), "{refusal}");
+    }
+    cluster.sh("NOTIFY_SOCKET=$PWD/init on b stead server --data-dir b 2>&1").says("no longer has this node");
     voters(cluster, "a", 1);
     assert!(cluster.kubectl("delete node node-0").fails().contains("no server would be left"));
     cluster.sh("stead down --keep-containers --data-dir a && on a stead migrate --from-etcd --data-dir a && on a stead up --data-dir a").ok();
@@ -167,7 +174,8 @@ fn a_server_is_deleted_only_when_its_member_has_left() {
     assert!(refused.err.contains("etcd may still count its vote"), "{refused}");
     let again = cluster.sh("on b stead delete --data-dir b");
     assert!(again.err.contains("etcd may still count its vote"), "{again}");
-    cluster.sh("on b stead up --data-dir b").ok();
+    assert!(cluster.sh("on b stead up --data-dir b").fails().contains("no longer has this node"));
+    rack.join("b", &invitation);
     cluster.eventually("[ $(stead status --data-dir b | grep -c '^etcd.*: votes') = 2 ]");
     let twice = "mkdir b/share; mount -t tmpfs share b/share; on b stead delete --data-dir b; umount b/share; on b stead delete --data-dir b";
     assert!(!cluster.sh(twice).says("is forgotten").contains("etcdctl"));

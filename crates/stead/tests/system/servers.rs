@@ -67,6 +67,7 @@ fn a_cluster_of_three_servers_outlives_the_machine_of_its_leader() {
     cluster.sh(&format!("via {lost} create configmap back && kubectl get configmap back")).ok();
     cluster.kubectl(&format!("delete node {lost}")).ok();
     cluster.eventually(&format!("! stead status --data-dir {lost}"));
+    cluster.eventually(&format!("on {lost} stead server --data-dir {lost} 2>&1 | grep 'no longer has this node'"));
     cluster.sh(&format!("on {lost} stead up --data-dir {lost}")).ok();
     cluster.wait(&format!("node/{lost}"), "condition=Ready");
 }
