@@ -105,7 +105,7 @@ pub fn may_be(snapshot: &Snapshot, node: &str, instance: &str) -> bool {
 pub fn twin_refusal(node: &str) -> String {
     format!(
         "other hardware is node {node}, so this disk was copied or moved; it takes over when that machine has been silent for \
-        {REPLACE_AFTER_SECONDS} s. To make a copy a node of its own, run `stead delete` and `stead join` on it"
+        {REPLACE_AFTER_SECONDS} s. To make a copy a node of its own, stop it and join with another --data-dir"
     )
 }
 

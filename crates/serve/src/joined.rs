@@ -9,6 +9,7 @@ mod follow;
 mod identity;
 mod membership;
 pub mod port;
+pub mod returning;
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -60,6 +61,7 @@ pub(crate) fn start(options: &Options) -> Result<Running> {
         crate::process::leave_terminal(dir)?;
     }
     let config = settle(options)?;
+    returning::finish(dir, &config)?;
     crate::node::prepare_volume_disk(options, &config)?;
     let listener = crate::process::bind_api(config.bind_address(), config.api_port)?;
     // For the kubelet's endpoints at the node's own address. Set after binding, so that a port in use is still refused.

@@ -5,7 +5,7 @@
 //! `dispute.rs` is the view of a server that was left behind.
 
 pub(crate) mod dispute;
-pub(crate) mod given_up;
+pub mod given_up;
 pub mod rivals;
 mod stored;
 pub mod survey;

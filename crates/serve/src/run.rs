@@ -154,6 +154,7 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
     runtime.block_on(servers::settings::prepare(options))?;
     let (config, listener) = crate::config::settle(options, nodes_wanted)?;
 
+    crate::joined::returning::finish(dir, &config)?;
     crate::node::prepare_volume_disk(options, &config)?;
     let audit = Audit::open(&options.audit)?;
     let parts = PlaneParts::open(dir, &config)?;

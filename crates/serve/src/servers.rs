@@ -146,7 +146,7 @@ pub(crate) async fn refuse_twin(etcd: &Client, config: &Config) -> Result<()> {
     let mut all = members.servers.iter().filter_map(|one| Member::decode(one));
     match all.find(|one| one.id == config.id && one.instance.is_some() && one.instance != config.instance()) {
         Some(twin) => bail!(
-            "this disk is a copy of server {}, which runs at {}: `stead delete` the copy, and join it anew",
+            "this disk is a copy of server {}, which runs at {}: join this machine with another --data-dir",
             twin.name,
             twin.address
         ),

@@ -5,12 +5,12 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use stead_api::Verb;
 use stead_etcd::own::refuse_foreign_files;
 use stead_json::Value;
 
-use super::Invitation;
+use super::{Invitation, returning};
 use crate::machines::welcome::Answer;
 use crate::peers::PREFIX;
 use crate::peers::routes::SERVERS;
@@ -21,6 +21,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// volumes and images.
 pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
     let (_lock, kept) = super::prepare_directory(dir, invitation)?;
+    ensure!(
+        !kept.as_ref().is_some_and(returning::is_single_server),
+        "a single server comes back as a node: repeat this command without --server. After `stead leave` it can join \
+         as a server"
+    );
     refuse_foreign_files(dir)?;
     let answer = crate::process::new_runtime()?.block_on(async {
         let (link, _) = super::sign_in(invitation).await?;
@@ -37,6 +42,7 @@ pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
             )
         })?;
     }
+    returning::note(dir, kept.as_ref(), &invitation.name)?;
     answer.welcome.install(dir, kept.is_some())?;
     for name in ["kubeconfig", crate::config::DESCRIPTION] {
         let _ = fs::remove_file(dir.join(name));

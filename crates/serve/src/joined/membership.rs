@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use stead_api::Verb;
@@ -13,7 +13,7 @@ use stead_io::random;
 use stead_io::tls_client::Trust;
 use stead_json::Value;
 
-use super::identity;
+use super::{identity, returning};
 use crate::config::local::LocalFlags;
 use crate::config::{Config, Joined, Options};
 use crate::link::Link;
@@ -42,7 +42,7 @@ pub fn new_token() -> Result<(String, String)> {
     Ok((text(6)?, text(16)?))
 }
 
-/// Makes `dir` the data directory of a node. One that was a node of this name before keeps its volumes and images.
+/// Makes `dir` the data directory of a node. One that was in the cluster before keeps its volumes and images.
 pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
     let server = &invitation.server;
     let (_lock, kept) = prepare_directory(dir, invitation)?;
@@ -62,7 +62,7 @@ pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
             bail!("the server's answer is not understood")
         };
         let joined = Joined { server: server.clone(), authority, wants_tunnel: invitation.wants_tunnel, ..joined };
-        let id = kept.map_or(format!("{:06x}", random::number()? & 0xff_ffff), |kept| kept.id);
+        let id = kept.as_ref().map_or(format!("{:06x}", random::number()? & 0xff_ffff), |kept| kept.id.clone());
         let config = Config {
             id,
             api_port: invitation.port,
@@ -70,9 +70,11 @@ pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
             local: invitation.local.clone(),
             ..given
         };
+        let was_on_etcd = kept.as_ref().is_some_and(|kept| kept.etcd.is_some());
         let saved = check_ranges(&config)
+            .and_then(|()| returning::note(dir, kept.as_ref(), &invitation.name))
             .and_then(|()| crate::link::identity_file::save(dir, &pem))
-            .and_then(|()| forget_keys(dir))
+            .and_then(|()| if was_on_etcd { forget_keys(dir) } else { Ok(()) })
             .and_then(|()| config.save(dir));
         if saved.is_err() {
             delete_node(&link, &joined).await?;
@@ -82,11 +84,13 @@ pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
 }
 
 /// A machine that was a server must not keep the keys of the cluster.
-fn forget_keys(dir: &Path) -> Result<()> {
-    if Config::read(dir)?.is_some_and(|kept| kept.etcd.is_some()) {
-        stead_etcd::own::forget(dir)?;
-        crate::alerts::forget(dir)?;
+pub(super) fn forget_keys(dir: &Path) -> Result<()> {
+    stead_etcd::own::forget(dir)?;
+    crate::alerts::forget(dir)?;
+    if dir.join("pki").exists() {
         stead_io::tree::remove(dir.join("pki"))?;
+    }
+    if dir.join("kubeconfig").exists() {
         std::fs::remove_file(dir.join("kubeconfig"))?;
     }
     Ok(())
@@ -137,20 +141,13 @@ pub(crate) fn prepare_directory(dir: &Path, invitation: &Invitation) -> Result<(
     crate::config::check_name(name)?;
     preflight::preflight(&Options { data_dir: dir.into(), ..Options::default() }, true)?;
     let (lock, kept) = (crate::process::take_lock(dir)?, Config::read(dir)?);
-    // A server on etcd has no objects of its own, so it can become a plain node.
-    let earlier_name =
-        |kept: &Config| (kept.joined.is_some() || kept.etcd.is_some() && kept.nodes > 0).then(|| kept.node_name(0));
-    match kept.as_ref().map(|kept| (earlier_name(kept), crate::config::has_remains(kept))) {
-        Some((None, _)) => {
-            bail!("{} has a cluster of its own: choose another --data-dir, or `stead delete` it", dir.display())
-        }
-        Some((Some(was), _)) if was != *name => {
-            bail!("{} has the volumes of node {}: use that --node-name", dir.display(), was)
-        }
-        Some((_, true)) => {
-            bail!("containers of this node still run: `stead up` goes on with them, `stead leave` ends them")
-        }
-        _ => {}
+    if let Some(kept) = &kept {
+        returning::check(dir, kept, invitation)?;
+        ensure!(
+            !crate::config::has_remains(kept),
+            "containers of this node still run: `stead down{}` ends them and keeps their volumes",
+            stead_client::profile::place(dir)
+        );
     }
     stead_io::files::make_dirs(&dir.join("run"), 0o700)?;
     stead_host::check_overlay(&dir.join("run"))?;

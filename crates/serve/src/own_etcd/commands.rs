@@ -1,6 +1,5 @@
 //! The steps of `stead recover` that change a stopped server's member of etcd.
 
-use std::fs;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
 
@@ -53,15 +52,5 @@ pub fn rejoin(dir: &Path, member: Ipv4Addr) -> Result<()> {
     etcd.set_invited(true)?;
     etcd.give_way_to(member)?;
     Config { etcd: Some(etcd.options()), ..config }.save(dir)?;
-    let store = dir.join("store");
-    if store.exists() {
-        let aside = dir.join(given_up::STORE);
-        let _ = stead_io::tree::remove(&aside);
-        let _ = fs::remove_file(stead_store_disk::disk::witness_path(&aside));
-        stead_io::files::rename(&store, &aside)?;
-    }
-    for file in [stead_store_disk::disk::witness_path(&store), dir.join(stead_store_disk::exported::FILE)] {
-        let _ = fs::remove_file(file);
-    }
-    timeline::forget(dir)
+    given_up::set_store_aside(dir)
 }

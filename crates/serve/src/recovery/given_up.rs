@@ -40,7 +40,22 @@ struct Difference {
     deleted: Vec<String>,
 }
 
-pub fn save_in_background(server: &Arc<Server>, config: &Config, dir: &Path) {
+/// It can be repeated after an interruption.
+pub(crate) fn set_store_aside(dir: &Path) -> Result<()> {
+    let store = dir.join("store");
+    if store.exists() {
+        let aside = dir.join(STORE);
+        let _ = stead_io::tree::remove(&aside);
+        let _ = fs::remove_file(stead_store_disk::disk::witness_path(&aside));
+        stead_io::files::rename(&store, &aside)?;
+    }
+    for file in [stead_store_disk::disk::witness_path(&store), dir.join(stead_store_disk::exported::FILE)] {
+        let _ = fs::remove_file(file);
+    }
+    timeline::forget(dir)
+}
+
+pub(crate) fn save_in_background(server: &Arc<Server>, config: &Config, dir: &Path) {
     if server.role.own_etcd().is_some() {
         let server = Arc::clone(server);
         let config = config.clone();
@@ -49,7 +64,7 @@ pub fn save_in_background(server: &Arc<Server>, config: &Config, dir: &Path) {
     }
 }
 
-pub fn save_all(server: &Server, config: &Config, dir: &Path) {
+pub(crate) fn save_all(server: &Server, config: &Config, dir: &Path) {
     for aside in SET_ASIDE.map(|name| dir.join(name)) {
         if !aside.exists() || aside.join(MARK).exists() {
             continue;
@@ -76,19 +91,32 @@ fn save(server: &Server, config: &Config, dir: &Path, aside: &Path) -> Result<Op
         }
     };
     let divergence = timeline::of_objects(&old).divergence(&timeline::of_objects(&current));
-    let Difference { written, storage, deleted } =
-        divergence.map(|after| compare(&old, &current, after)).unwrap_or_default();
-    let mut saved = None;
-    if !written.is_empty() || !storage.is_empty() || !deleted.is_empty() {
-        let file = dir.join(DIRECTORY).join(format!("{}-{}.json", divergence.unwrap_or(0), old.revision()));
-        let list =
-            json!({"apiVersion": "v1", "kind": "List", "deleted": deleted, "storage": storage, "items": written});
-        make_dirs(&dir.join(DIRECTORY), 0o700)?;
-        write_private(&file, format!("{list:#}\n").as_bytes())?;
-        saved = Some(file);
-    }
+    let saved = match divergence {
+        Some(after) => write_difference(dir, &old, &current, after)?,
+        None => None,
+    };
     fs::write(aside.join(MARK), "")?;
     Ok(saved)
+}
+
+/// For a single server that becomes a node. That cannot read the cluster's objects to compare, so it saves all its own.
+pub(crate) fn save_whole_store(config: &Config, dir: &Path) -> Result<()> {
+    if let Stored::Objects(old) = stored::of_store(config, &dir.join("store"))? {
+        write_difference(dir, &old, &Snapshot::default(), 0)?;
+    }
+    Ok(())
+}
+
+fn write_difference(dir: &Path, old: &Snapshot, current: &Snapshot, divergence: u64) -> Result<Option<PathBuf>> {
+    let Difference { written, storage, deleted } = compare(old, current, divergence);
+    if written.is_empty() && storage.is_empty() && deleted.is_empty() {
+        return Ok(None);
+    }
+    let file = dir.join(DIRECTORY).join(format!("{divergence}-{}.json", old.revision()));
+    let list = json!({"apiVersion": "v1", "kind": "List", "deleted": deleted, "storage": storage, "items": written});
+    make_dirs(&dir.join(DIRECTORY), 0o700)?;
+    write_private(&file, format!("{list:#}\n").as_bytes())?;
+    Ok(Some(file))
 }
 
 fn compare(old: &Snapshot, current: &Snapshot, divergence: u64) -> Difference {

@@ -52,7 +52,8 @@ impl Working {
     pub fn objection(&self) -> String {
         format!(
             "the server at {} runs this cluster without this machine, which would become a second one; `stead recover` \
-             says whether it can join, and `stead down` on its servers gives it up",
+             says whether it can join, and `stead down` on its servers gives it up. `stead join` there then brings \
+             those machines back with their volumes",
             self.address
         )
     }

@@ -66,7 +66,9 @@ fn host_and_port(text: &str) -> String {
 pub fn join(asked: &Join) -> Result<()> {
     let (dir, server, mut flags) =
         (std::path::absolute(&asked.cluster.data_dir)?, host_and_port(&asked.server), asked.flags.clone());
-    let name = flags.replace("--node-name", None).unwrap_or_else(stead_serve::process::host_name).trim().to_lowercase();
+    let is_returning = lifecycle::has_cluster(&dir);
+    let name = flags.replace("--node-name", None).or(joined::returning::earlier_name(&dir)?);
+    let name = name.unwrap_or_else(stead_serve::process::host_name).trim().to_lowercase();
     // The Service `kubernetes` and the site's address need one port on all servers.
     let usual_port = server
         .rsplit(':')
@@ -100,6 +102,16 @@ pub fn join(asked: &Join) -> Result<()> {
         joined::check_flags(&options)?;
         progress::during("joining", |_| joined::join(&dir, &invitation))?;
         lifecycle::up_as_node(&up)?;
+    }
+    if is_returning {
+        tell!(
+            "this machine has kept its volumes. If one was restored elsewhere, `stead volume list` on a server shows \
+             both copies, and `stead volume adopt DIRECTORY --node {}` goes back to this one",
+            invitation.name
+        );
+        for note in stead_serve::recovery::given_up::notes(&dir) {
+            tell!("{note}");
+        }
     }
     tell!("`stead install-service{}` makes it start at boot", profile::place(&asked.cluster.data_dir));
     Ok(())

@@ -201,12 +201,24 @@ fn the_replacement_of_a_single_server_stops_when_the_original_returns() {
     let cluster = &rack.cluster;
     cluster.sh(&rack.up("a", "--listen-address 192.168.1.1")).ok();
     cluster.eventually("kubectl get nodes -o wide | grep -F 192.168.1.1");
-    cluster.sh("stead backup all.tar --data-dir a").ok();
+    create_set(cluster, 1);
+    cluster.kubectl("create service clusterip db --clusterip None").ok();
+    cluster.sh("stead backup --volumes all.tar --data-dir a").ok();
+    cluster.sh("kubectl exec db-0 -- sh -c 'echo late > /data/rows' && kubectl create configmap late-setting").ok();
     rack.connect("a", false);
     recover(cluster, "b", "--from all.tar");
-    cluster.sh("via b create configmap new && stead status --check --data-dir b").ok();
+    cluster.sh("via b create configmap new").ok();
+    cluster.eventually("via b exec db-0 -- true && stead status --check --data-dir b");
     rack.connect("a", true);
     cluster.eventually("stead status --data-dir b | grep 'would become a second one'");
     cluster.sh("on a stead down --data-dir a").ok();
     cluster.eventually("via b get configmap new");
+
+    rack.ask("b");
+    let joined = rack.join("a", &cluster.sh("on b stead token create --print-join-command --data-dir b").ok());
+    assert!(joined.contains("`stead volume adopt DIRECTORY --node a`"), "{joined}");
+    cluster.sh("grep late-setting a/given-up/* && ! cmp a/pki/ca.key b/pki/ca.key").ok();
+    cluster.eventually("on b stead volume list --data-dir b | grep diverged");
+    cluster.sh("on b stead volume adopt pvc- --node a --data-dir b").ok();
+    cluster.eventually("kubectl exec db-0 -- cat /data/rows | grep late");
 }
