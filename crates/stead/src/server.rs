@@ -13,6 +13,7 @@ use stead_serve::Options;
 use stead_serve::config::flags;
 use stead_serve::config::flags::Form;
 
+use crate::commands::lifecycle::data_disk;
 use crate::tell;
 
 /// Runs the server, or does what its flags ask for instead.
@@ -34,6 +35,7 @@ pub fn main(flags: &[String]) -> ExitCode {
 fn perform(options: &Options, task: Task) -> Result<()> {
     if matches!(task, Task::Run) {
         crate::commands::lifecycle::refuse_unfinished_restore(&options.data_dir)?;
+        data_disk::require(&options.data_dir)?;
     }
     if matches!(task, Task::Stop(_) | Task::Forget) {
         crate::rootless::enter(&options.data_dir)?;
@@ -52,6 +54,10 @@ fn perform(options: &Options, task: Task) -> Result<()> {
         Task::Run => {
             crate::umask::set_for_server(&options.data_dir);
             logging::start(options.log);
+            // A cluster has to start on a full or read-only system disk, too.
+            if let Err(error) = data_disk::note(&options.data_dir) {
+                logging::warn(format_args!("record the disk of the data directory: {error:#}"));
+            }
             stead_serve::run(options, stead_client::kubeconfig::follow)
         }
         Task::Stop(within) => {

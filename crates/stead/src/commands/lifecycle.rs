@@ -1,6 +1,7 @@
 //! `stead up`, `down` and `delete`: start the server's process, stop it, and delete its data.
 
 pub mod apply;
+pub mod data_disk;
 pub mod evidence;
 pub mod foreground;
 pub mod in_force;
@@ -191,6 +192,7 @@ fn start(up: &Up) -> Result<()> {
 /// The same with the flags as words.
 pub fn start_with(data_dir: &Path, flags: &[String]) -> Result<()> {
     refuse_unfinished_restore(data_dir)?;
+    data_disk::require(data_dir)?;
     let name = format!("stead-up-{:016x}", stead_io::random::number()?);
     let listener =
         UnixListener::bind_addr(&SocketAddr::from_abstract_name(&name)?).context("listen for the server's news")?;
@@ -455,6 +457,7 @@ pub fn forget(data_dir: &Path) -> Result<()> {
     if !server_task(data_dir, "--forget")?.status()?.success() {
         bail!("{} could not be removed as a whole; run `stead delete` again", data_dir.display());
     }
+    data_disk::forget(data_dir);
     Ok(())
 }
 

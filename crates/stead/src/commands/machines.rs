@@ -66,6 +66,7 @@ fn host_and_port(text: &str) -> String {
 pub fn join(asked: &Join) -> Result<()> {
     let (dir, server, mut flags) =
         (std::path::absolute(&asked.cluster.data_dir)?, host_and_port(&asked.server), asked.flags.clone());
+    lifecycle::data_disk::require(&dir)?;
     let is_returning = lifecycle::has_cluster(&dir);
     let name = flags.replace("--node-name", None).or(joined::returning::earlier_name(&dir)?);
     let name = name.unwrap_or_else(stead_serve::process::host_name).trim().to_lowercase();

@@ -127,6 +127,7 @@ fn picture(data_dir: &Path) -> Result<Picture> {
     let client = Client::new(data_dir);
     let mut lines = Vec::new();
     if !client.is_up() {
+        super::lifecycle::data_disk::require(data_dir)?;
         if let Some(advice) = stead_serve::machines::taken_out::advice(data_dir) {
             bail!("stead is down, because {advice}");
         }

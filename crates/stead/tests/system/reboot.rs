@@ -182,3 +182,20 @@ fn systemd_can_keep_it() {
     assert_eq!(cluster.value("pod alone", "{.status.containerStatuses[0].restartCount}"), "0");
     cluster.stead("down").says("stead is down");
 }
+
+#[test]
+fn no_empty_cluster_takes_the_place_of_a_disk_that_is_not_mounted() {
+    let cluster = Cluster::new("unmounted-data");
+    let flags = "--no-node --api-port 0 --data-dir mnt/data";
+    let up_and_down = format!("stead up {flags} && stead down --data-dir mnt/data");
+    let with_disk = |script: &str| cluster.sh(&format!("unshare --mount sh -c 'mount --bind disk mnt && {script}'"));
+    cluster.sh("mkdir disk mnt").ok();
+    with_disk(&up_and_down).ok();
+    for command in [&up_and_down, &format!("timeout 20 stead server {flags}"), "stead status --data-dir mnt/data"] {
+        let refusal = cluster.sh(command).fails();
+        assert!(refusal.contains("is on a disk that is not mounted"), "{refusal}");
+    }
+    assert_eq!(cluster.sh("ls -A mnt").ok(), "");
+    with_disk(&format!("rm -rf mnt/data && {up_and_down} && stead delete --data-dir mnt/data")).ok();
+    cluster.sh(&format!("{up_and_down} && stead delete --data-dir mnt/data")).ok();
+}
