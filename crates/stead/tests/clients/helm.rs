@@ -72,3 +72,53 @@ fn built_in_objects_outlast_charts(cluster: &Cluster, program: &std::path::Path)
     cluster.sh("kubectl delete crd --all && kubectl get volumesnapshotclass/standard").ok();
     cluster.sh("kubectl delete ingressclass nginx && ! kubectl get ingressclass nginx").ok();
 }
+
+const BROKERS: &str = "
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: brokers.example.com}
+spec:
+  group: example.com
+  scope: Namespaced
+  names: {kind: Broker, plural: brokers}
+  versions:
+    - name: v1
+      served: true
+      storage: true
+      subresources: {status: {}}
+      schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}
+";
+
+#[test]
+fn a_release_is_upgraded_after_a_copy() {
+    let source = Cluster::up("helm-source");
+    let target = Cluster::up("helm-target");
+    let chart = install::sources("helm").join("chart");
+    let upgrade = format!("{} upgrade keeper {} --no-hooks --wait", install::helm().display(), chart.display());
+    let set_id = |cluster: &Cluster, id: u32| {
+        cluster.kubectl(&format!("patch broker one --subresource status --type merge -p 'status: {{id: {id}}}'")).ok()
+    };
+    source.sh(&format!("{upgrade} --install --set replicas=1")).ok();
+    source.apply(BROKERS);
+    source.wait("crd/brokers.example.com", "condition=Established");
+    source.apply("apiVersion: example.com/v1\nkind: Broker\nmetadata: {name: one}");
+    set_id(&source, 7);
+    for (cluster, name) in [(&source, "old"), (&target, "new")] {
+        let rename = format!("s/: $(kubectl config current-context)$/: {name}/");
+        cluster.sh(&format!("kubectl config view --raw | sed \"{rename}\" > {}/{name}", source.dir.display())).ok();
+    }
+    let copy = |flags: &str| source.sh(&format!("KUBECONFIG=old:new stead copy -n default --from old {flags}")).ok();
+
+    copy("--to new --stop");
+    assert_eq!(target.value("broker one", "{.status.id}"), "7");
+    set_id(&target, 8);
+    copy("--to new --stop");
+    assert_eq!(target.value("broker one", "{.status.id}"), "8");
+    copy("--start-source");
+    for cluster in [&source, &target] {
+        let managers = cluster.value("statefulset keeper", "{.metadata.managedFields[*].manager}");
+        assert!(managers.contains("helm") && !managers.contains("copy"), "{managers}");
+        cluster.sh(&format!("{upgrade} --set motto=second,replicas=2")).says("REVISION: 2");
+        cluster.kubectl("exec keeper-0 -- /stead demo env").says("MOTTO=second");
+    }
+}

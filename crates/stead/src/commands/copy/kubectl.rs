@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
 use stead_control::facts::list;
-use stead_json::Value;
+use stead_json::{Value, json};
 
-use super::{shown, text};
+use super::{managers, shown, text};
 use crate::commands::restore::selection::Objects;
 
+const WITH_MANAGERS: &str = "--show-managed-fields";
 const POLL: Duration = Duration::from_millis(300);
 
 pub enum Access {
@@ -110,14 +111,14 @@ impl Kubectl {
     }
 
     pub fn get(&self, key: &Key) -> Result<Option<Value>> {
-        let found = self.run(&["get", &shown(key), "--ignore-not-found", "-o=json"])?;
+        let found = self.run(&["get", &shown(key), "--ignore-not-found", "-o=json", WITH_MANAGERS])?;
         if found.is_empty() { Ok(None) } else { Ok(Some(Value::parse(found.as_bytes())?)) }
     }
 
     pub fn list(&self, is_wanted: impl Fn(&Resource) -> bool) -> Result<Objects> {
         let wanted: Vec<&Resource> = self.resources.iter().filter(|resource| is_wanted(resource)).collect();
         let names: Vec<&str> = wanted.iter().map(|resource| resource.full_name.as_str()).collect();
-        let found = Value::parse(self.run(&["get", &names.join(","), "-o=json"])?.as_bytes())?;
+        let found = Value::parse(self.run(&["get", &names.join(","), "-o=json", WITH_MANAGERS])?.as_bytes())?;
         let mut objects = Objects::new();
         for item in list(&found["items"]) {
             let group = group_of(text(&item["apiVersion"]));
@@ -131,7 +132,7 @@ impl Kubectl {
     }
 
     pub fn create(&self, object: &Value) -> Result<Value> {
-        Ok(Value::parse(self.feed(&["create", "-f=-", "-o=json"], &object.to_bytes())?.as_bytes())?)
+        Ok(Value::parse(self.write(&["create", "-f=-", "-o=json", WITH_MANAGERS], object)?.as_bytes())?)
     }
 
     /// Fails unless the server would create the object.
@@ -140,7 +141,16 @@ impl Kubectl {
     }
 
     pub fn patch(&self, key: &Key, patch: &Value) -> Result<()> {
-        self.run(&["patch", &shown(key), "--type=merge", "-p", &patch.to_string()]).map(drop)
+        self.write(&["patch", &shown(key), "--type=merge", "--patch-file=/dev/stdin"], patch).map(drop)
+    }
+
+    pub fn patch_status(&self, key: &Key, status: &Value) -> Result<()> {
+        let words = ["patch", &shown(key), "--subresource=status", "--type=merge", "--patch-file=/dev/stdin"];
+        self.write(&words, &json!({"status": status})).map(drop)
+    }
+
+    fn write(&self, words: &[&str], body: &Value) -> Result<String> {
+        self.feed(&[words, &["--field-manager", managers::OWN]].concat(), &body.to_bytes())
     }
 }
 

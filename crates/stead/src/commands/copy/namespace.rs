@@ -39,7 +39,7 @@ pub fn run(asked: &CopyNamespace) -> Result<()> {
     if asked.dry_run {
         return Ok(());
     }
-    objects::create_definitions(&clusters.target, &plan, asked.helpers.pod_timeout)?;
+    objects::create_definitions(&clusters.target, &facts, &plan, asked.helpers.pod_timeout)?;
     // The target serves more kinds now.
     clusters.target = connect(to)?;
     lease::hold(&clusters.target, "stead-copy", |lease| Run::prepare(&clusters, lease)?.copy())

@@ -12,14 +12,17 @@ use stead_kinds::defaulting::put_list;
 use super::kubectl::{Kubectl, wait};
 use super::plan::{Facts, Plan, is_copy_of, is_default_account};
 use super::workloads::{controllers, is_workload};
-use super::{shown, text};
+use super::{managers, shown, status, text};
 use crate::commands::restore::accounts;
 use crate::commands::restore::selection::is_built_in;
 use crate::tell;
 
-pub fn create_definitions(target: &Kubectl, plan: &Plan, timeout: u32) -> Result<()> {
+pub fn create_definitions(target: &Kubectl, facts: &Facts, plan: &Plan, timeout: u32) -> Result<()> {
     for (key, definition) in &plan.definitions {
-        create_unless_there(target, key, definition)?;
+        let copy = create_unless_there(target, key, definition)?;
+        if let Some(old) = facts.source.get(key).filter(|_| managers::is_held(&copy)) {
+            target.patch(key, &managers::hand_over(old))?;
+        }
         if key.kind == CUSTOM_RESOURCE {
             target.run(&["wait", &shown(key), "--for=condition=Established", &format!("--timeout={timeout}s")])?;
         }
@@ -78,6 +81,11 @@ pub fn create(target: &Kubectl, facts: &Facts, plan: &Plan) -> Result<()> {
                 create_unless_there(target, key, &object)?
             }
         };
+        if is_copy_of(&copy, old) && managers::is_held(&copy) {
+            status::complete(target, key, &copy, object)?;
+            // This also marks the object as finished, so a second run leaves its status to the operator.
+            target.patch(key, &managers::hand_over(old))?;
+        }
         if let Some(patch) = accounts::lost_settings(old, &copy).filter(|_| is_default_account(key)) {
             target.patch(key, &patch)?;
         }
@@ -89,6 +97,7 @@ pub fn create(target: &Kubectl, facts: &Facts, plan: &Plan) -> Result<()> {
         let owners = owners(key, old, &copies);
         if is_copy_of(copy, old) && list(&copy["metadata"]["ownerReferences"]).len() < owners.len() {
             target.patch(key, &json!({"metadata": {"ownerReferences": owners}}))?;
+            target.patch(key, &managers::hand_over(old))?;
         }
     }
     Ok(())

@@ -16,7 +16,7 @@ use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 
 use super::workloads::{Switch, is_helper, is_workload};
-use super::{BEFORE_STOP, COPIED_FROM, INCOMPLETE, VERIFIED, annotation, shown, text, workloads};
+use super::{BEFORE_STOP, COPIED_FROM, INCOMPLETE, VERIFIED, annotation, shown, status, text, workloads};
 use crate::commands::restore::selection::{Objects, uses_claim};
 use crate::commands::restore::{definitions, selection};
 
@@ -52,6 +52,7 @@ impl Plan {
         let mut plan = Plan::default();
         plan.add_namespace(facts)?;
         let mut chosen = selection::select(&facts.source, &facts.namespace, &facts.labels).chosen;
+        chosen.extend(helm_releases(facts, &chosen));
         chosen.retain(|key, object| !belongs_to_cluster(key, object));
         chosen.retain(|key, object| {
             let reason = reason_to_leave_out(key, object);
@@ -62,6 +63,7 @@ impl Plan {
         plan.add_definitions(facts, &chosen);
         for (key, old) in &chosen {
             let mut new = portable(key, old);
+            put(&mut new, "status", status::portable(&facts.source, key));
             plan.map_classes(facts, key, &mut new);
             if key.kind == CLAIM && !text(&old["spec"]["volumeName"]).is_empty() {
                 plan.refuse(key, claim_obstacle(facts, key, old));
@@ -70,6 +72,11 @@ impl Plan {
             } else {
                 plan.add_object(facts, key, new);
             }
+        }
+        if plan.objects.values().any(|object| object.get("status").is_some()) {
+            let note = "custom resources get their status just after their creation; if you can, stop their operators \
+                        at the target until the copy has ended";
+            plan.notes.push(note.into());
         }
         plan.check_earlier_copies(facts);
         if facts.stops {
@@ -234,6 +241,20 @@ pub fn is_copy_of(found: &Value, original: &Value) -> bool {
 
 pub fn is_default_account(key: &Key) -> bool {
     key.kind == SERVICE_ACCOUNT && &*key.name == "default"
+}
+
+/// Helm's records of the releases that these objects belong to. They have none of a chart's labels.
+fn helm_releases(facts: &Facts, chosen: &Objects) -> Objects {
+    let names: BTreeSet<&str> =
+        chosen.values().filter_map(|one| annotation(one, "meta.helm.sh/release-name")).collect();
+    let mut records = Objects::new();
+    for (key, object) in facts.source.iter().filter(|(key, _)| [SECRET, CONFIG_MAP].contains(&key.kind)) {
+        let labels = &object["metadata"]["labels"];
+        if labels["owner"] == "helm" && names.contains(text(&labels["name"])) {
+            records.insert(key.clone(), object.clone());
+        }
+    }
+    records
 }
 
 /// The target makes its own.

@@ -8,7 +8,7 @@ use super::helper::READER;
 use super::kubectl::{Kubectl, wait};
 use super::plan::Plan;
 use super::workloads::{Switch, is_workload};
-use super::{HELPER, shown, workloads};
+use super::{HELPER, managers, shown, workloads};
 use crate::commands::restore::selection;
 use crate::commands::restore::selection::Objects;
 use crate::tell;
@@ -76,6 +76,7 @@ pub fn start(source: &Kubectl, labels: &LabelSelector, timeout: u32) -> Result<(
     for (key, workload) in selection::select(&all, &source.namespace, labels).chosen {
         if let Some(patch) = Switch::of(key.kind).and_then(|switch| switch.start(&workload)) {
             source.patch(&key, &patch)?;
+            source.patch(&key, &managers::hand_over(&workload))?;
             tell!("{} started", shown(&key));
             count += 1;
         }

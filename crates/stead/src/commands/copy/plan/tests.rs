@@ -137,3 +137,30 @@ fn the_claims_of_one_pod_are_mounted_together() {
         workloads::groups(&plan.claims, &plan.objects).iter().map(|group| group.claims.join(" ")).collect();
     assert_eq!(groups, ["spare-0", "data-db-0 wal-db-0", "data-db-1 wal-db-1"]);
 }
+
+#[test]
+fn a_selector_takes_the_helm_release_along() {
+    let mut facts = database();
+    facts.labels = LabelSelector::parse("app=db").unwrap();
+    let metadata = &mut at(&mut facts.source, STATEFUL_SET, "db")["metadata"];
+    metadata["labels"] = json!({"app": "db"});
+    metadata["annotations"] = json!({"meta.helm.sh/release-name": "orders"});
+    for name in ["orders", "wiki"] {
+        add(&mut facts.source, SECRET, name, json!({"metadata": {"labels": {"owner": "helm", "name": name}}}));
+    }
+    let names: Vec<String> = Plan::new(&facts).unwrap().objects.keys().map(shown).collect();
+    assert_eq!(names, ["secrets/orders", "statefulsets.apps/db"]);
+}
+
+#[test]
+fn only_a_custom_resource_keeps_its_status() {
+    const KIND: &str = "brokers.example.com";
+    let mut facts = database();
+    facts.served.insert(KIND.into());
+    facts.source.insert(Key::new(CUSTOM_RESOURCE, "", KIND), json!({}));
+    let status = |top: u64, inner: u64| json!({"id": "x", "observedGeneration": top, "conditions": [{"observedGeneration": inner}]});
+    add(&mut facts.source, KIND, "one", json!({"metadata": {"generation": 7}, "status": status(7, 6)}));
+    let mut plan = Plan::new(&facts).unwrap();
+    assert_eq!(at(&mut plan.objects, KIND, "one")["status"], status(1, 0));
+    assert!(at(&mut plan.claims, CLAIM, "data-db-0").get("status").is_none());
+}
