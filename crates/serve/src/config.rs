@@ -30,7 +30,7 @@ mod settle;
 mod several;
 
 pub use joined::Joined;
-pub use settle::settle;
+pub use settle::{check_flags, settle};
 pub use several::OwnNode;
 
 /// The flags of a start. `None` keeps the saved value.

@@ -6,7 +6,7 @@
 
 use std::net::{Ipv4Addr, TcpListener};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use stead_api::Cidr;
 use stead_host::network::Use;
 use stead_io::logging::warn;
@@ -82,6 +82,30 @@ pub fn settle(options: &Options, nodes_wanted: bool) -> Result<(Config, TcpListe
         neighbours.add(&config, dir)?;
     }
     Ok((config, listener))
+}
+
+/// Refuses the flags that a start would refuse whatever else runs on the machine. Nothing is changed.
+pub fn check_flags(options: &Options, kept: Option<Config>) -> Result<()> {
+    let moved = |kept: Config| {
+        let services = options.service_cidr.unwrap_or(kept.service_cidr);
+        let pods = options.pod_cidr.unwrap_or(kept.pod_cidr);
+        kept.moved_to(services, pods)
+    };
+    if kept.is_some() {
+        super::node_flags::check_taints_are_kept(options)?;
+    }
+    let config = Config::under_flags(kept.map(moved).transpose()?, options, &[], "")?.with_ipv6(options, false)?;
+    let is_on_etcd = options.is_ha || config.etcd.is_some();
+    if is_on_etcd {
+        config.check_for_etcd()?;
+    }
+    ensure!(config.nodes > 0 || !options.is_ha, "--ha needs a node");
+    ensure!(config.nodes > 0 || options.volume_disk.is_none(), "--volume-disk needs a node");
+    if let Some(name) = &options.node_name {
+        ensure!(is_on_etcd || config.is_machine(), "--node-name needs --etcd or --ha");
+        super::check_name(name)?;
+    }
+    Ok(())
 }
 
 /// The machine's ranges with their interfaces, and all ranges that a new cluster avoids.

@@ -14,6 +14,8 @@ use stead_cli::flags::InstallService;
 use stead_client::settings::Running;
 use stead_client::{Client, profile};
 use stead_maintenance::systemd::quoted;
+use stead_serve::Options;
+use stead_serve::config::{self, Config};
 
 use super::lifecycle::in_force;
 use crate::tell;
@@ -34,6 +36,7 @@ pub fn install(service: &InstallService) -> Result<()> {
     let mut server = service.server.clone();
     server.choose_port(&data_dir);
     let mut flags = server.words();
+    check(&data_dir, &flags)?;
     let asked = in_force::understood(&flags)?;
     let running = Client::new(&data_dir).is_up().then(|| Running::of(&data_dir)).transpose()?;
     let kept = running.iter().flat_map(|running| running.passing(&asked));
@@ -64,6 +67,17 @@ pub fn install(service: &InstallService) -> Result<()> {
         tell!("`stead up{place}` then merges its context into your kubeconfig");
     }
     Ok(())
+}
+
+fn check(data_dir: &Path, flags: &[String]) -> Result<()> {
+    let options = Options { data_dir: data_dir.into(), ..crate::server::options(flags)? };
+    // `--print` works for a user who may not read the settings.
+    let kept = Config::read(data_dir).ok().flatten();
+    if kept.as_ref().is_some_and(|kept| kept.joined.is_some()) {
+        stead_serve::joined::check_flags(&options)?;
+    }
+    stead_serve::settings::check_domain(&options)?;
+    config::check_flags(&options, kept)
 }
 
 /// Whether systemd runs, and has a unit for this data directory.
@@ -174,5 +188,21 @@ mod tests {
         assert_eq!(quoted("a \"b\" \\").unwrap(), "\"a \\\"b\\\" \\\\\"");
         assert_eq!(quoted("").unwrap(), "\"\"");
         assert!(quoted("a\nExecStart=/bad").is_err());
+    }
+
+    #[test]
+    fn flags_that_a_start_would_refuse_get_no_unit() {
+        let outcome = |flags: &str| check(Path::new("/nowhere"), &Vec::from_iter(flags.split(' ').map(String::from)));
+        outcome("--ha --node-name a --pod-cidr 10.9.0.0/16").unwrap();
+        for (flags, why) in [
+            ("--domain a..b", "RFC 1123"),
+            ("--bind-address 192.0.2.1", "takes 127.0.0.1"),
+            ("--dns-ip 192.0.2.1", "not in the service range"),
+            ("--ha --nodes 2", "has one node"),
+            ("--node-name a", "needs --etcd or --ha"),
+        ] {
+            let refusal = outcome(flags).unwrap_err().to_string();
+            assert!(refusal.contains(why), "{refusal}");
+        }
     }
 }
