@@ -1,8 +1,9 @@
-//! The rules that decide about data: what a backup holds, which one a restore takes, and which ones stay.
+//! The rules that decide about data: what a backup holds, which backup or copy a claim gets, and which backups stay.
 
 pub mod application;
 pub mod claims;
 pub mod clusters;
+pub mod copies;
 pub mod definitions;
 pub mod listing;
 pub mod plan;

@@ -17,7 +17,8 @@ enum Floor {
 const FLOORS: [(Floor, &str); 5] = [
     (
         Floor::Pure,
-        "json tls api cel store kinds planner apiserver net control node store-etcd recovery plane transfer safety diagnosis sim",
+        "json tls api cel store kinds planner apiserver net control node store-etcd recovery plane transfer \
+         safety diagnosis sim",
     ),
     (
         Floor::Io,

@@ -1,0 +1,1 @@
+//! Judges the copies of a volume.
