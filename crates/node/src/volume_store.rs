@@ -5,7 +5,6 @@
 //! Guarantees (Intact): a rule deletes or replaces only a closed copy whose writes another copy has. A rule that was
 //! interrupted between any two steps can be repeated.
 
-pub mod arrivals;
 mod fake;
 #[cfg(test)]
 mod tests;
@@ -15,8 +14,8 @@ use std::io::{Error, ErrorKind, Result};
 use std::path::Path;
 
 use stead_kinds::persistentvolume::identity::{Identity, State};
+use stead_planner::copies::{Age, Arrival, Verdict, compare, judge_arrival};
 
-use self::arrivals::Arrival;
 pub use self::fake::FakeVolumes;
 
 /// The uid of a VolumeMove follows this in the name of the directory into which it copies.
@@ -33,6 +32,10 @@ pub struct Expected {
     pub least_generation: u64,
     pub recorded: Option<Identity>,
     pub opening: Opening,
+    /// Whether an administrator has chosen the copy on this node.
+    pub is_adopted: bool,
+    /// The token of a copy on this node that an administrator does not want.
+    pub dismissed: Option<String>,
 }
 
 /// Which closed copy may be opened.
@@ -66,6 +69,8 @@ pub struct Inspection {
     pub copies: BTreeMap<String, Option<Identity>>,
     /// Why identities could not be written.
     pub errors: BTreeMap<String, String>,
+    /// The expected volumes whose copies have come on a named disk, and may not be used yet.
+    pub undecided: BTreeSet<String>,
     /// A full inspection lists the directories of moves.
     pub staged: Option<BTreeSet<String>>,
 }
@@ -114,7 +119,7 @@ pub trait VolumeStore {
     fn require_checked(&self, name: &str) -> Result<()> {
         if self.arrival(name)?.is_some() {
             return Err(Error::other(format!(
-                "volume {name} has come with its disk, and is not yet known to be current"
+                "volume {name} has come with its disk, and is not yet known to be current; see `stead status`"
             )));
         }
         Ok(())
@@ -144,8 +149,8 @@ pub trait VolumeStore {
             return Err(Error::new(ErrorKind::NotFound, format!("volume {name} is missing")));
         }
         let mut identity = match self.find(name)? {
-            Some(identity) => identity,
-            None => Identity::unknown(State::Gone).opened(self.new_token()?),
+            Some(identity) if identity.is_closed() || !identity.token.is_empty() => identity,
+            _ => Identity::unknown(State::Gone).opened(self.new_token()?),
         };
         if !identity.is_whole() {
             return Err(Error::other(format!("volume {name} was restored, and another node may have newer data")));
@@ -157,7 +162,8 @@ pub trait VolumeStore {
 
     /// Fails if this node has data under the name that the source of a move lacks.
     fn require_replaceable(&self, name: &str, by: Option<&Identity>) -> Result<()> {
-        if !self.has_directory(name)? || by.zip(self.find(name)?).is_some_and(|(by, own)| by.covers(&own)) {
+        if !self.has_directory(name)? || by.zip(self.find(name)?).is_some_and(|(by, own)| compare(&own, by).is_covered)
+        {
             return Ok(());
         }
         let text = format!("{name} exists already, and may have data that the source lacks; see `stead volume list`");
@@ -169,14 +175,14 @@ pub trait VolumeStore {
         if let Some(new) = identity
             && let Some(own) = self.find(name)?
             && own.is_whole()
-            && (own.shares_token(new) || own.descends_from(new))
+            && (compare(new, &own).is_covered || !new.token.is_empty() && own.token == new.token)
         {
-            return if new.supersedes(&own) { self.write(name, new) } else { Ok(()) };
+            return if compare(&own, new).is_stale() { self.write(name, new) } else { Ok(()) };
         }
         if !self.has_staged(staged)? {
             let was_installed = match (identity, self.read(name)?) {
                 (None, _) => self.has_directory(name)?,
-                (Some(new), Some(own)) => own.state == State::Gone && own.descends_from(new),
+                (Some(new), Some(own)) => own.state == State::Gone && own.ancestors.contains(&new.token),
                 (Some(_), None) => false,
             };
             if was_installed {
@@ -198,7 +204,7 @@ pub trait VolumeStore {
     /// Deletes the copy if another supersedes it. Returns whether the directory is gone.
     fn delete_superseded(&mut self, name: &str, by: &Identity) -> Result<bool> {
         if let Some(own) = self.find(name)?
-            && by.supersedes(&own)
+            && compare(&own, by).is_stale()
         {
             self.discard(name, &own)?;
         }
@@ -225,20 +231,67 @@ pub trait VolumeStore {
         self.write(name, &next)
     }
 
+    /// Gives an open copy a new token, so that the recorded copy and all twins of this one are older from now on.
+    fn continue_with(&mut self, name: &str, mut copy: Identity, recorded: &Identity, is_chosen: bool) -> Result<()> {
+        copy.generation = copy.generation.max(recorded.generation);
+        if is_chosen {
+            // Like a backup, it may lack writes under its token, so it must not cover the copies that have them.
+            copy.state = State::Restored;
+        }
+        let next = copy.opened(self.new_token()?).replacing(recorded);
+        self.write(name, &next)
+    }
+
+    /// Carries out the verdict on a copy that has come on a named disk. The mark stays while the copy has to wait.
+    fn settle_arrival(&mut self, name: &str, expected: &Expected) -> Result<()> {
+        let Some(arrival) = self.arrival(name)? else { return Ok(()) };
+        let arrival = if expected.is_adopted { Arrival::Chosen } else { arrival };
+        let recorded = expected.recorded.clone().unwrap_or_default();
+        // An interrupted run may have renamed the directory already.
+        if self.has_directory(name)? {
+            let copy = self.find(name)?.unwrap_or_default();
+            match judge_arrival(arrival, &copy, expected.recorded.as_ref()) {
+                Verdict::Use => {
+                    if copy.is_open() {
+                        let is_chosen = arrival == Arrival::Chosen || copy.token.is_empty();
+                        self.continue_with(name, copy, &recorded, is_chosen)?;
+                    }
+                    return self.forget_arrival(name);
+                }
+                Verdict::Wait if expected.dismissed.as_ref() != Some(&copy.token) => return Ok(()),
+                Verdict::Wait | Verdict::SetAside => self.make_orphan(name)?,
+            }
+        }
+        // With this identity no pod creates the directory anew, and a restore counts on from the record.
+        self.write(name, &Identity { state: State::Gone, ..recorded })?;
+        self.forget_arrival(name)
+    }
+
     /// Gives a volume of this node its first identity, keeps its owner up to date, and opens it when that is allowed.
     fn update(&mut self, name: &str, expected: &Expected) -> Result<()> {
-        arrivals::check(self, name, expected.recorded.as_ref())?;
-        if !self.has_directory(name)? || expected.is_released && !self.belongs_to(name, &expected.uid)? {
+        self.settle_arrival(name, expected)?;
+        let is_foreign = expected.is_released && !self.belongs_to(name, &expected.uid)?;
+        if is_foreign || !self.has_directory(name)? || self.arrival(name)?.is_some() {
             return Ok(());
         }
+        if expected.is_adopted
+            && let Some(copy) = self.find(name)?.filter(Identity::is_open)
+            && let Some(recorded) = expected.recorded.as_ref().filter(|recorded| !recorded.token.is_empty())
+            && matches!(compare(&copy, recorded).age, Age::Older | Age::Unknown)
+        {
+            self.continue_with(name, copy, recorded, true)?;
+        }
         let found = self.find(name)?;
-        let mut next = match (&found, &expected.recorded) {
-            (Some(found), _) => found.clone(),
-            (None, Some(recorded)) if recorded.state == State::Restored => recorded.clone(),
-            // Nothing proves that this directory has the data of the recorded token.
-            (None, recorded) => {
-                let generation = recorded.as_ref().map_or(0, |recorded| recorded.generation);
-                Identity { generation, ..Identity::unknown(State::Gone) }.opened(self.new_token()?)
+        let recorded = expected.recorded.clone().unwrap_or_default();
+        let mut next = match &found {
+            Some(found) if !found.token.is_empty() => found.clone(),
+            Some(found) if found.is_closed() => found.clone().replacing(&recorded),
+            None if recorded.state == State::Restored => recorded,
+            // Nothing proves that this directory has the data of the recorded token. A reset says what it has replaced.
+            _ => {
+                let known = found.clone().unwrap_or_default();
+                let unknown = Identity { generation: recorded.generation, state: State::Gone, ..known };
+                unknown.opened(self.new_token()?).replacing(&recorded)
             }
         };
         next.uid.clone_from(&expected.uid);
@@ -271,6 +324,7 @@ pub trait VolumeStore {
             // The record is what the next check needs, so an unchecked copy must not replace it.
             if expected.is_some() && self.arrival(name)?.is_some() {
                 found = None;
+                inspection.undecided.insert(name.clone());
             }
             inspection.copies.insert(name.clone(), found);
         }

@@ -1,1 +1,141 @@
-//! Judges the copies of a volume.
+//! Judges the copies of a volume. [`compare`] is the only function that orders two of them. The controller, the nodes,
+//! moves, restores and `stead volume list` all act on its answer.
+//!
+//! Guarantees (Intact, NoOldCopy): only identities count, never the time of a file. No two copies are each stale beside
+//! the other, so the last one always stays. Where identities prove nothing, an administrator chooses.
+
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Ordering;
+
+use serde::{Deserialize, Serialize};
+use stead_kinds::persistentvolume::identity::{Identity, State};
+
+/// Where a copy stands in the history of its volume, seen from a reference.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Age {
+    /// The cluster has gone on from the copy to the reference.
+    Older,
+    Same,
+    /// The copy has grown from the reference.
+    Newer,
+    /// A restore, a reset or an administrator has put the copy in the place of the reference.
+    Replacement,
+    Unknown,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Standing {
+    pub age: Age,
+    /// Whether the reference has every write of the copy. An older copy may have writes of its own.
+    pub is_covered: bool,
+}
+
+impl Standing {
+    /// Whether the copy may be deleted.
+    pub fn is_stale(self) -> bool {
+        self.age == Age::Older && self.is_covered
+    }
+}
+
+/// Compares a copy with a reference, which is another copy or the record in an object or a backup.
+///
+/// The first rule that applies gives the age:
+///
+/// 1. A copy without a token has no known age. Beside a reference without one, a copy of the same PersistentVolume
+///    that was in use or has been received is newer.
+/// 2. Under one token, the higher generation is newer. Within a generation, a backup comes before the open copy, and
+///    that before its final data.
+/// 3. Data is newer than its ancestors.
+/// 4. Data that was replaced on purpose is older than its replacement.
+///
+/// Generations order nothing else, because a restore counts on from the one in its backup.
+pub fn compare(copy: &Identity, reference: &Identity) -> Standing {
+    let uncovered = |age| Standing { age, is_covered: false };
+    if copy.token.is_empty() {
+        return uncovered(Age::Unknown);
+    }
+    if reference.token.is_empty() {
+        let was_in_use = copy.uid == reference.uid && matches!(copy.state, State::Open | State::Received);
+        return uncovered(if was_in_use { Age::Newer } else { Age::Unknown });
+    }
+    let is_covered = copy.is_closed() && reference.is_whole();
+    if copy.token == reference.token {
+        return match copy.generation.cmp(&reference.generation).then(progress(copy).cmp(&progress(reference))) {
+            Ordering::Less => Standing { age: Age::Older, is_covered },
+            Ordering::Equal => Standing { age: Age::Same, is_covered },
+            // Both ends of a move have the final data.
+            Ordering::Greater => Standing { age: Age::Newer, is_covered: is_covered && reference.is_closed() },
+        };
+    }
+    if reference.ancestors.contains(&copy.token) {
+        return Standing { age: Age::Older, is_covered };
+    }
+    if copy.ancestors.contains(&reference.token) {
+        return uncovered(Age::Newer);
+    }
+    match (reference.replaced.contains(&copy.token), copy.replaced.contains(&reference.token)) {
+        (true, false) => uncovered(Age::Older),
+        (false, true) => uncovered(Age::Replacement),
+        _ => uncovered(Age::Unknown),
+    }
+}
+
+fn progress(identity: &Identity) -> u8 {
+    match identity.state {
+        State::Restored => 0,
+        State::Open | State::Gone => 1,
+        State::HandedOver { .. } | State::Received => 2,
+    }
+}
+
+/// The mark of a copy that has come to a machine on a named disk. It is stored until the node has judged the copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Arrival {
+    /// Earlier releases wrote `Newer` because of the times of files, which prove nothing.
+    #[serde(alias = "Newer")]
+    Unchecked,
+    /// The administrator wants this copy, however old it is.
+    Chosen,
+    /// A restore has data of the volume, too, and could not tell which is newer.
+    Contested,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Use,
+    /// The copy becomes an orphan.
+    SetAside,
+    /// The copy stays as it is, and its pods wait for an administrator.
+    Wait,
+}
+
+/// What a node does with a copy that has arrived, given the record in its PersistentVolume.
+pub fn judge_arrival(arrival: Arrival, copy: &Identity, recorded: Option<&Identity>) -> Verdict {
+    match (arrival, recorded) {
+        (Arrival::Chosen, _) | (Arrival::Unchecked, None) => Verdict::Use,
+        (Arrival::Contested, _) => Verdict::Wait,
+        (Arrival::Unchecked, Some(recorded)) => match compare(copy, recorded).age {
+            Age::Same | Age::Newer | Age::Replacement => Verdict::Use,
+            Age::Older => Verdict::SetAside,
+            Age::Unknown => Verdict::Wait,
+        },
+    }
+}
+
+/// The mark with which a restore leaves a copy on its disk. With `None` it sets the copy aside and uses its backup.
+pub fn judge_survivor(arrival: Option<Arrival>, copy: &Identity, saved: &Identity) -> Option<Arrival> {
+    if arrival == Some(Arrival::Chosen) {
+        return arrival;
+    }
+    // An earlier restore has left this copy, and no pod has written to it.
+    if copy.state == State::Restored {
+        return None;
+    }
+    match judge_arrival(Arrival::Unchecked, copy, Some(saved)) {
+        Verdict::Use => Some(Arrival::Unchecked),
+        Verdict::Wait => Some(Arrival::Contested),
+        Verdict::SetAside => None,
+    }
+}

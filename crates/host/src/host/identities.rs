@@ -13,8 +13,8 @@ use stead_kinds::persistentvolume::directory::is_name;
 use stead_kinds::persistentvolume::disks;
 use stead_kinds::persistentvolume::identity::{DIRECTORY, Identity, State};
 use stead_node::action::{Observation, Reason};
-use stead_node::volume_store::arrivals::Arrival;
 use stead_node::volume_store::{CopyTask, STAGING_PREFIX, VolumeStore, name_of};
+use stead_planner::copies::{Arrival, compare};
 
 use super::Fault;
 use super::locks::Locked;
@@ -115,7 +115,7 @@ impl Host {
         let _one_at_a_time = neighbours[0].locks.lock("move between nodes");
         let mut from = source.lock_volumes()?;
         let found = from.identity(name)?;
-        if found.as_ref().is_some_and(|found| !identity.is_some_and(|new| new.covers(found))) {
+        if found.as_ref().is_some_and(|found| !identity.is_some_and(|new| compare(found, new).is_covered)) {
             let text = format!("volume {name} has been in use since it was handed over");
             return Err(io::Error::new(ErrorKind::NotFound, text));
         }

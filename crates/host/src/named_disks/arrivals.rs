@@ -7,7 +7,7 @@ use std::io::Result;
 use std::path::{Path, PathBuf};
 
 use stead_kinds::persistentvolume::disks::disk_of;
-use stead_node::volume_store::arrivals::Arrival;
+use stead_planner::copies::Arrival;
 
 use super::NamedDisk;
 use crate::record;

@@ -6,13 +6,12 @@
 use std::fs;
 use std::io::Result;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use stead_file_tree::copy;
 use stead_kinds::persistentvolume::disks::disk_of;
 use stead_kinds::persistentvolume::identity::{self, Identity, State};
-use stead_node::volume_store::arrivals::{Arrival, Standing, compare};
+use stead_planner::copies::judge_survivor;
 
 use super::{NamedDisk, arrivals};
 use crate::{record, workspace};
@@ -45,7 +44,7 @@ pub fn take_over(data_dir: &Path, nodes: &[String]) -> Result<()> {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Remains {
     Nothing,
-    /// The node has the volume now.
+    /// The node has the volume now. Its pods wait for a choice if the backup may be newer.
     Usable,
     /// The backup may have writes that this copy lacks, so it has become an orphan.
     SetAside,
@@ -53,13 +52,7 @@ pub enum Remains {
 
 /// For a restore: gives a node the volume if its disk still has it, unless that copy is behind the backup.
 /// Snapshots and orphans have no saved identity, and never change.
-pub fn recover(
-    data_dir: &Path,
-    heir: &str,
-    name: &str,
-    saved: Option<&Identity>,
-    saved_at: SystemTime,
-) -> Result<Remains> {
+pub fn recover(data_dir: &Path, heir: &str, name: &str, saved: Option<&Identity>) -> Result<Remains> {
     let Some(disk) = disk_of(name) else { return Ok(Remains::Nothing) };
     let disk = NamedDisk::new(data_dir, disk)?;
     disk.require()?;
@@ -68,12 +61,14 @@ pub fn recover(
     holders.sort_by_key(|node| node != heir);
     let mut remains = Remains::Nothing;
     for node in holders {
-        if let Some(saved) = saved
-            && !disk.keep_if_current(&node, name, saved, saved_at)?
-        {
-            disk.set_aside(name, &node, heir)?;
-            remains = Remains::SetAside;
-            continue;
+        if let Some(saved) = saved {
+            let copy = disk.read_identity(&node, name).filter(|copy| copy.state != State::Gone).unwrap_or_default();
+            let Some(arrival) = judge_survivor(arrivals::of(data_dir, name)?, &copy, saved) else {
+                disk.set_aside(name, &node, heir)?;
+                remains = Remains::SetAside;
+                continue;
+            };
+            arrivals::mark(&disk.link(), name, arrival)?;
         }
         if node != heir {
             disk.pass_on(name, &node, heir)?;
@@ -82,43 +77,25 @@ pub fn recover(
     }
     arrivals::forget(data_dir, name)?;
     // The restored directory must not get the identity of other data.
-    crate::forget_identity(&disk.volumes_of(heir), name).map(|()| remains)
+    match saved {
+        Some(saved) => disk.write_identity(heir, name, &Identity { state: State::Restored, ..saved.clone() })?,
+        None => crate::forget_identity(&disk.volumes_of(heir), name)?,
+    }
+    Ok(remains)
 }
 
-/// For a volume whose data the backup lacks: judges the copies of other lineages, because their node does not know
-/// when the backup was taken. Returns whether one has become an orphan.
-pub fn review(data_dir: &Path, name: &str, saved: &Identity, saved_at: SystemTime) -> Result<bool> {
-    let disk = disk_of(name).and_then(|disk| NamedDisk::new(data_dir, disk).ok());
-    let Some(disk) = disk.filter(|disk| !saved.token.is_empty() && disk.require().is_ok()) else { return Ok(false) };
-    let mut is_set_aside = false;
-    for node in record::names_in(&disk.link())? {
-        if disk.volumes_of(&node).join(name).exists()
-            && disk.read_identity(&node, name).is_some_and(|found| found.is_open() && !found.shares_token(saved))
-            && !disk.keep_if_current(&node, name, saved, saved_at)?
-        {
-            disk.set_aside(name, &node, &node)?;
-            arrivals::forget(data_dir, name)?;
-            is_set_aside = true;
-        }
+/// For a reset, which has deleted this volume and brings earlier data. A named disk keeps the tokens of the deleted
+/// data, so that a restore knows the backups of that data to be older.
+pub fn give_up(data_dir: &Path, node: &str, name: &str) -> Result<()> {
+    let Some(disk) = disk_of(name) else {
+        return crate::forget_identity(&workspace::volumes_directory(data_dir, node), name);
+    };
+    let disk = NamedDisk::new(data_dir, disk)?;
+    arrivals::forget(data_dir, name)?;
+    match disk.read_identity(node, name) {
+        Some(identity) => disk.write_identity(node, name, &Identity::default().replacing(&identity)),
+        None => crate::forget_identity(&disk.volumes_of(node), name),
     }
-    Ok(is_set_aside)
-}
-
-/// Goes by the times of modification, because copies and restores keep those.
-fn has_changed_since(volume: PathBuf, time: SystemTime) -> Result<bool> {
-    let mut pending = vec![volume];
-    while let Some(path) = pending.pop() {
-        let found = path.symlink_metadata()?;
-        if !found.is_symlink() && found.modified()? > time {
-            return Ok(true);
-        }
-        if found.is_dir() {
-            for entry in fs::read_dir(path)? {
-                pending.push(entry?.path());
-            }
-        }
-    }
-    Ok(false)
 }
 
 impl NamedDisk {
@@ -130,21 +107,9 @@ impl NamedDisk {
         record::read(&self.identity_of(node, name)).ok().flatten()
     }
 
-    /// Returns whether the restored cluster should use this copy, and makes sure that its node then does.
-    fn keep_if_current(&self, node: &str, name: &str, saved: &Identity, saved_at: SystemTime) -> Result<bool> {
-        if arrivals::of(&self.data_dir, name)? == Some(Arrival::Chosen) {
-            return Ok(true);
-        }
-        let standing = match self.read_identity(node, name) {
-            None => Standing::Unknown,
-            Some(Identity { state: State::HandedOver { .. }, .. }) => Standing::Behind,
-            Some(found) => compare(&found, saved),
-        };
-        if standing == Standing::Unknown && has_changed_since(self.volumes_of(node).join(name), saved_at)? {
-            arrivals::mark(&self.link(), name, Arrival::Newer)?;
-            return Ok(true);
-        }
-        Ok(standing == Standing::Current)
+    fn write_identity(&self, node: &str, name: &str, identity: &Identity) -> Result<()> {
+        fs::create_dir_all(self.volumes_of(node).join(identity::DIRECTORY))?;
+        record::write_durably(&self.identity_of(node, name), identity)
     }
 
     /// The identity goes first, because a directory without one would count as current.
@@ -199,47 +164,30 @@ pub(crate) fn orphans_of(volumes: &Path, name: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use stead_planner::copies::Arrival;
+
     use super::*;
     use crate::fixture::Scratch;
 
     const NAME: &str = "pvc-0a1b2c3d-0000-4000-8000-0123456789ab-on-fast";
 
     #[test]
-    fn a_copy_of_unknown_origin_is_used_only_if_it_has_changed_since_the_backup() {
+    fn a_copy_of_unknown_origin_stays_and_waits_for_a_choice() {
         let scratch = Scratch::new("disk-unknown");
         let disk = super::super::tests::disk_with_volume(&scratch);
         let saved = Identity { token: "saved".into(), generation: 1, ..Identity::default() };
         let later = serde_json::to_string(&Identity { token: "other".into(), generation: 5, ..saved.clone() }).unwrap();
-        let hour = std::time::Duration::from_secs(3600);
-        let written_at = SystemTime::now() + 2 * hour;
         for text in ["damaged", &later] {
             for name in [NAME, identity::DIRECTORY] {
                 fs::create_dir_all(disk.volumes_of("a").join(name)).unwrap();
             }
             fs::write(disk.identity_of("a", NAME), text).unwrap();
-            fs::File::create(disk.volumes_of("a").join(NAME).join("row")).unwrap().set_modified(written_at).unwrap();
-            assert_eq!(recover(&disk.data_dir, "a", NAME, Some(&saved), written_at - hour).unwrap(), Remains::Usable);
-            assert_eq!(recover(&disk.data_dir, "a", NAME, None, written_at + hour).unwrap(), Remains::Usable);
-            arrivals::mark(&disk.link(), NAME, Arrival::Chosen).unwrap();
-            assert_eq!(recover(&disk.data_dir, "a", NAME, Some(&saved), written_at + hour).unwrap(), Remains::Usable);
-            arrivals::mark(&disk.link(), NAME, Arrival::Unchecked).unwrap();
-            assert_eq!(recover(&disk.data_dir, "a", NAME, Some(&saved), written_at + hour).unwrap(), Remains::SetAside);
+            for (before, after) in [(Arrival::Unchecked, Arrival::Contested), (Arrival::Chosen, Arrival::Chosen)] {
+                arrivals::mark(&disk.link(), NAME, before).unwrap();
+                assert_eq!(recover(&disk.data_dir, "a", NAME, Some(&saved)).unwrap(), Remains::Usable);
+                assert_eq!(arrivals::of(&disk.data_dir, NAME).unwrap(), Some(after));
+            }
         }
-    }
-
-    #[test]
-    fn a_backup_without_data_judges_only_other_lineages() {
-        let scratch = Scratch::new("disk-review");
-        let disk = super::super::tests::disk_with_volume(&scratch);
-        for name in [NAME, identity::DIRECTORY] {
-            fs::create_dir_all(disk.volumes_of("a").join(name)).unwrap();
-        }
-        let with_token = |token: &str, generation| Identity { token: token.into(), generation, ..Identity::default() };
-        record::write(&disk.identity_of("a", NAME), &with_token("own", 3)).unwrap();
-        let later = SystemTime::now() + std::time::Duration::from_secs(3600);
-        assert!(!review(&disk.data_dir, NAME, &with_token("own", 2), later).unwrap());
-        assert!(review(&disk.data_dir, NAME, &with_token("other", 2), later).unwrap());
-        assert!(!disk.volumes_of("a").join(NAME).exists());
     }
 
     #[test]
@@ -255,9 +203,9 @@ mod tests {
         };
         let remains = |generation| {
             let saved = Identity { generation, token: "a".into(), ..Identity::default() };
-            recover(&disk.data_dir, "a", NAME, Some(&saved), SystemTime::UNIX_EPOCH).unwrap()
+            recover(&disk.data_dir, "a", NAME, Some(&saved)).unwrap()
         };
-        leave("b", State::HandedOver { to: "c".into() });
+        leave("b", State::Restored);
         assert_eq!(remains(0), Remains::SetAside);
         leave("a", State::Open);
         assert_eq!(remains(1), Remains::SetAside);

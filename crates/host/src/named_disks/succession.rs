@@ -4,18 +4,21 @@
 //! that equals that disk, or by the administrator's choice. No machine accepts another copy without that choice.
 //! Nothing is deleted.
 
-use std::fs::{self, Metadata};
-use std::io::{Error, Result};
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Error, Read, Result};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use stead_file_tree::copy;
 use stead_kinds::persistentvolume::identity::{DIRECTORY, Identity};
-use stead_node::volume_store::arrivals::Arrival;
+use stead_planner::copies::Arrival;
 
 use super::inheritance::{ORPHAN_INFIX, make_orphan};
 use super::{NamedDisk, RECORD, ROOT, Record, arrivals, contents_of};
-use crate::{record, workspace};
+use crate::record;
+
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// What the administrator has said about the volumes that are on a disk already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +52,6 @@ impl NamedDisk {
         }
         if copied.is_some() {
             copy::sync_file_systems([root.clone()])?;
-            raise_generations(&root, &workspace::node_names(&self.data_dir))?;
         }
         let arrival = if choice.is_some() { Arrival::Chosen } else { Arrival::Unchecked };
         volumes.iter().try_for_each(|volume| arrivals::mark(&root, volume, arrival))
@@ -109,49 +111,53 @@ fn require_current(original: &Path, root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Compares names, sizes and times, but reads no contents.
+/// Compares names, owners, modes and contents.
 fn first_difference(original: &Path, copy: &Path, top: PathBuf) -> Result<Option<PathBuf>> {
-    let mut pending = vec![top];
-    while let Some(path) = pending.pop() {
-        let own = original.join(&path).symlink_metadata()?;
-        let other = copy.join(&path).symlink_metadata();
-        // Some tools leave sockets out, which hold no data.
-        let holds_data = own.is_dir() || own.is_file() || own.is_symlink();
-        if holds_data && !other.is_ok_and(|other| is_alike(&own, &other)) {
+    let mut pending = BTreeSet::from([top]);
+    while let Some(path) = pending.pop_first() {
+        let own = original.join(&path);
+        let other = copy.join(&path);
+        if !is_alike(&own, &other)? {
             return Ok(Some(path));
         }
-        if own.is_dir() {
-            for entry in fs::read_dir(original.join(&path))? {
-                pending.push(path.join(entry?.file_name()));
+        if own.symlink_metadata()?.is_dir() {
+            for entry in fs::read_dir(own)?.chain(fs::read_dir(other)?) {
+                let entry = entry?;
+                // Some tools leave sockets out, which hold no data.
+                let kind = entry.file_type()?;
+                if kind.is_dir() || kind.is_file() || kind.is_symlink() {
+                    pending.insert(path.join(entry.file_name()));
+                }
             }
         }
     }
     Ok(None)
 }
 
-/// The time of a directory shows later deletions. A tool or a file system may keep only whole seconds.
-fn is_alike(own: &Metadata, other: &Metadata) -> bool {
-    let has_same_time = own.mtime() == other.mtime() && [0, own.mtime_nsec()].contains(&other.mtime_nsec());
-    let has_same_size = own.is_dir() || own.len() == other.len();
-    own.file_type() == other.file_type() && has_same_size && (has_same_time || own.is_symlink())
+fn is_alike(original: &Path, copy: &Path) -> Result<bool> {
+    let (Ok(own), Ok(other)) = (original.symlink_metadata(), copy.symlink_metadata()) else { return Ok(false) };
+    if own.mode() != other.mode() || own.uid() != other.uid() || own.gid() != other.gid() {
+        return Ok(false);
+    }
+    if own.is_symlink() {
+        return Ok(fs::read_link(original)? == fs::read_link(copy)?);
+    }
+    Ok(!own.is_file() || own.len() == other.len() && has_same_bytes(original, copy)?)
 }
 
-/// Counts the copy as a move, so that a restore knows the original to be behind later backups.
-fn raise_generations(root: &Path, nodes: &[String]) -> Result<()> {
-    for node in nodes {
-        let volumes = root.join(node).join("volumes");
-        for name in record::names_in(&volumes)? {
-            let file = volumes.join(DIRECTORY).join(name);
-            // The node has its own rule for a damaged identity.
-            if let Ok(Some(mut identity)) = record::read::<Identity>(&file)
-                && identity.is_open()
-            {
-                identity.generation = identity.generation.saturating_add(1);
-                record::write_durably(&file, &identity)?;
-            }
+fn has_same_bytes(original: &Path, copy: &Path) -> Result<bool> {
+    let mut original = BufReader::with_capacity(CHUNK_BYTES, File::open(original)?);
+    let mut copy = File::open(copy)?;
+    let mut copied = Vec::new();
+    while !original.fill_buf()?.is_empty() {
+        copied.resize(original.buffer().len(), 0);
+        copy.read_exact(&mut copied)?;
+        if original.buffer() != copied {
+            return Ok(false);
         }
+        original.consume(copied.len());
     }
-    Ok(())
+    Ok(true)
 }
 
 #[cfg(test)]
@@ -159,6 +165,23 @@ mod tests {
     use super::*;
     use crate::fixture::Scratch;
     use crate::named_disks::tests::disk_with_volume;
+
+    #[test]
+    fn a_copy_is_judged_by_its_contents_and_not_by_its_times() {
+        let scratch = Scratch::new("disk-contents");
+        let write = |path: &str, text: &str, seconds| {
+            let path = scratch.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(&path, text).unwrap();
+            let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
+            File::open(path).unwrap().set_modified(time).unwrap();
+            first_difference(&scratch.path().join("original"), &scratch.path().join("copy"), "v".into()).unwrap()
+        };
+        assert_eq!(write("original/v/row", "new", 1), Some("v".into()));
+        assert_eq!(write("copy/v/row", "old", 1), Some("v/row".into()));
+        assert_eq!(write("copy/v/row", "new", 2), None);
+        assert_eq!(write("copy/v/deleted", "", 1), Some("v/deleted".into()));
+    }
 
     #[test]
     fn the_volumes_of_an_earlier_disk_need_a_choice() {

@@ -2,10 +2,9 @@
 //!
 //! A random token names the data. A copy is open, so that pods can write to it, or closed. A move closes the source
 //! and gives the same token to the target. A copy gets a new token when it is opened, and keeps the old one among its
-//! ancestors. So a closed copy has nothing that its descendants lack, and two copies that were both opened never
-//! supersede each other, whatever their generations are.
+//! ancestors. So a closed copy has nothing that its descendants lack. `stead_planner::copies` compares identities.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -19,6 +18,8 @@ pub const NEWEST: &str = "stead.local/newest-copy";
 pub const NOTICE: &str = "stead.local/copy-notice";
 /// On a volume, by an administrator: the node whose copy is to be used, whatever other nodes have.
 pub const ADOPT: &str = "stead.local/adopt-copy";
+/// On a volume, by an administrator: for each node, the token of a copy that is not wanted. See [`dismissed`].
+pub const DISMISSED: &str = "stead.local/dismissed-copies";
 /// On the Lease of a node, by that node: the [`Report`] of copies that may have a rival elsewhere.
 pub const HELD: &str = "stead.local/volume-copies";
 /// On the Lease of a node, by the controller: the part of that report which the node is to delete.
@@ -40,6 +41,9 @@ pub struct Identity {
     pub token: String,
     /// The tokens of the data that this copy has grown from, the oldest first.
     pub ancestors: Vec<String>,
+    /// The tokens of data that was given up for this copy, which may lack their writes. The oldest is first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaced: Vec<String>,
     pub state: State,
 }
 
@@ -77,22 +81,16 @@ impl Identity {
         !matches!(self.state, State::Restored | State::Gone)
     }
 
-    pub fn descends_from(&self, other: &Identity) -> bool {
-        !other.token.is_empty() && self.ancestors.contains(&other.token)
-    }
-
-    pub fn shares_token(&self, other: &Identity) -> bool {
-        !other.token.is_empty() && self.token == other.token
-    }
-
-    /// Whether this copy has every write that the other has.
-    pub fn covers(&self, other: &Identity) -> bool {
-        self.is_whole() && other.is_closed() && (self.descends_from(other) || self.shares_token(other))
-    }
-
-    /// Whether the older copy may be deleted. No two copies supersede each other, so the last one always stays.
-    pub fn supersedes(&self, older: &Identity) -> bool {
-        self.covers(older) && (self.descends_from(older) || !older.is_whole() || self.generation > older.generation)
+    /// The identity of this data once it has taken the place of other data.
+    pub fn replacing(mut self, other: &Identity) -> Identity {
+        for token in other.replaced.iter().chain(&other.ancestors).chain([&other.token]) {
+            let is_known = *token == self.token || self.ancestors.contains(token) || self.replaced.contains(token);
+            if !is_known && !token.is_empty() {
+                self.replaced.push(token.clone());
+            }
+        }
+        self.replaced.drain(..self.replaced.len().saturating_sub(ANCESTORS_MAX));
+        self
     }
 
     /// The identity that the target of a move gets from this source.
@@ -112,6 +110,8 @@ impl Identity {
             Identity { token, generation: self.generation.saturating_add(step), state: State::Open, ..self.clone() };
         if self.is_whole() {
             next.ancestors.push(self.token.clone());
+        } else {
+            next = next.replacing(self);
         }
         let excess = next.ancestors.len().saturating_sub(ANCESTORS_MAX);
         next.ancestors.drain(..excess);
@@ -145,6 +145,9 @@ pub struct Report {
     pub epoch: Option<String>,
     /// The keys are the names of the volumes.
     pub copies: BTreeMap<String, Identity>,
+    /// The node's own volumes whose copies have come on a named disk, and wait for an administrator's choice.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub undecided: BTreeSet<String>,
     /// Whether the node has more copies than an annotation can hold.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_truncated: bool,
@@ -153,6 +156,11 @@ pub struct Report {
 impl Report {
     pub fn of(lease: &Object, annotation: &str) -> Option<Report> {
         parse(lease, annotation)
+    }
+
+    /// The names of all volumes that it mentions.
+    pub fn into_volumes(self) -> impl Iterator<Item = String> {
+        self.copies.into_keys().chain(self.undecided)
     }
 
     /// A report of another epoch may have been restored from a backup, and proves nothing.
@@ -168,6 +176,11 @@ impl Report {
 /// The token that the controller has found to be the newest in this epoch.
 pub fn newest<'a>(volume: &'a Object, epoch: &str) -> Option<&'a str> {
     volume.meta.annotation(NEWEST)?.strip_prefix(epoch)?.strip_prefix('/')
+}
+
+/// The tokens in the annotation [`DISMISSED`], by node.
+pub fn dismissed(annotation: Option<&str>) -> BTreeMap<String, String> {
+    annotation.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
 fn parse<T: DeserializeOwned>(object: &Object, annotation: &str) -> Option<T> {

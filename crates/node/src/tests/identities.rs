@@ -99,3 +99,13 @@ fn a_deleted_volume_takes_only_its_own_data() {
         assert_eq!(disk(&mut world).has_directory("v").unwrap(), is_kept);
     }
 }
+
+#[test]
+fn the_first_copy_of_a_volume_that_is_elsewhere_now_is_reported() {
+    let mut world = upgraded(&["away"]);
+    let identity = disk(&mut world).identity("v").unwrap().unwrap();
+    disk(&mut world).write("away", &identity).unwrap();
+    begin_epoch(&mut world);
+    world.run(5);
+    assert_eq!(report(&world).copies, [("away".to_owned(), identity)].into());
+}

@@ -14,9 +14,12 @@ use stead_api::request::{PatchType, Verb};
 use stead_api::{Object, Revision, Status};
 use stead_kinds::machine::{NODE_LEASES, epoch};
 use stead_kinds::persistentvolume::directory;
-use stead_kinds::persistentvolume::identity::{self, Identity, NOTICE, Record, Report, SUPERSEDED, State};
+use stead_kinds::persistentvolume::identity::{
+    self, ADOPT, DISMISSED, Identity, NOTICE, Record, Report, SUPERSEDED, State,
+};
 use stead_kinds::persistentvolume::moves::{self, Move, SEALED};
 use stead_kinds::persistentvolume::replicas::Replicas;
+use stead_planner::copies::{Age, compare};
 use stead_store::Snapshot;
 
 use super::directory_owner::{VOLUMES, resource};
@@ -50,6 +53,7 @@ pub(crate) struct Identities {
     /// The records that the report waits for. It is `None` before the first full inspection of the epoch.
     unconfirmed: Option<BTreeSet<String>>,
     reported: BTreeMap<String, Identity>,
+    undecided: BTreeSet<String>,
     is_report_current: bool,
     /// The revision of the Lease whose list of superseded copies was carried out.
     lease_seen: Option<Revision>,
@@ -99,11 +103,16 @@ impl Identities {
             return report;
         }
         report.epoch = Some(self.epoch.clone());
+        report.undecided.clone_from(&self.undecided);
+        // A copy that has never moved is mostly an orphan. Many of those must not make restored volumes wait.
+        let has_never_moved = |identity: &Identity| identity.is_open() && identity.generation <= 1;
+        let mut copies = Vec::from_iter(&self.reported);
+        copies.sort_by_key(|(_, identity)| has_never_moved(identity));
         let mut bytes = 0;
-        for (name, identity) in &self.reported {
+        for (name, identity) in copies {
             bytes += name.len() + serde_json::to_vec(identity).map_or(0, |text| text.len());
             if bytes > REPORT_BYTES_MAX {
-                report.is_truncated = true;
+                report.is_truncated = !has_never_moved(identity);
                 break;
             }
             report.copies.insert(name.clone(), identity.clone());
@@ -125,7 +134,7 @@ fn is_sealed(volume: &Object) -> bool {
     volume.meta.annotation(SEALED).is_some()
 }
 
-fn expected(volume: &Object, epoch: &str) -> Expected {
+fn expected(volume: &Object, node: &str, epoch: &str) -> Expected {
     let typed = volume.view::<PersistentVolume>();
     let claim = typed.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
     let claim = claim.and_then(|claim| Some(format!("{}/{}", claim.namespace.as_ref()?, claim.name.as_ref()?)));
@@ -142,6 +151,8 @@ fn expected(volume: &Object, epoch: &str) -> Expected {
         least_generation: Replicas::of(volume).map_or(0, |replicas| replicas.term.saturating_add(1)),
         recorded: Record::of(volume).map(|record| record.identity),
         opening,
+        is_adopted: volume.meta.annotation(ADOPT) == Some(node),
+        dismissed: identity::dismissed(volume.meta.annotation(DISMISSED)).remove(node),
     }
 }
 
@@ -158,9 +169,13 @@ fn to_record(volume: &Object, found: Option<&Identity>) -> Option<Identity> {
         return None;
     }
     // The latest token that was ever known tells the controller which copies elsewhere are new enough.
-    let recorded = Record::of(volume).map(|record| record.identity);
-    let latest = recorded.into_iter().chain(found.cloned()).max_by_key(|identity| identity.generation);
-    Some(Identity { uid: volume.meta.uid.clone(), state: State::Gone, ..latest.unwrap_or_default() })
+    let mut latest = Record::of(volume).map(|record| record.identity).unwrap_or_default();
+    if let Some(found) = found
+        && (latest.token.is_empty() || matches!(compare(found, &latest).age, Age::Newer | Age::Replacement))
+    {
+        latest = found.clone();
+    }
+    Some(Identity { uid: volume.meta.uid.clone(), state: State::Gone, ..latest })
 }
 
 /// Whether a copy belongs into the report. `volume` is its object if that names this node.
@@ -169,7 +184,8 @@ fn may_have_rival(found: &Identity, volume: Option<&Object>) -> bool {
         _ if !found.is_open() => found.is_closed(),
         // A restored move may give the volume away, and its record with it.
         Some(volume) => is_sealed(volume),
-        None => found.generation > 1,
+        // The volume may have been restored elsewhere while this machine was away.
+        None => !found.uid.is_empty(),
     }
 }
 
@@ -215,7 +231,9 @@ impl NodeAgent {
         }
         let mut volumes = BTreeMap::new();
         for name in names {
-            let own = self.own_volume(snapshot, &name).map(|volume| expected(volume, &self.identities.epoch));
+            let own = self
+                .own_volume(snapshot, &name)
+                .map(|volume| expected(volume, &self.config.name, &self.identities.epoch));
             if own.is_some() || self.identities.known.contains(&name) {
                 volumes.insert(name, own);
             }
@@ -278,13 +296,21 @@ impl NodeAgent {
                 Some(found) => self.identities.reported.insert(name.clone(), found.clone()),
                 None => self.identities.reported.remove(&name),
             };
+            let is_undecided = inspection.undecided.contains(&name);
+            if is_undecided {
+                self.identities.undecided.insert(name.clone());
+            }
             // If the object has changed meanwhile, the disk may have, too. Another inspection follows.
             if self.identities.dirty.contains(&name) || self.identities.poll_at.is_none() {
                 continue;
             }
             // A directory whose first identity could not be written is not missing.
-            let is_unwritten = found.is_none() && inspection.errors.contains_key(&name);
+            let is_unwritten = is_undecided || found.is_none() && inspection.errors.contains_key(&name);
             let is_recorded = is_unwritten || volume.is_none_or(|volume| self.record_identity(volume, found.as_ref()));
+            // Until the record is that of the chosen copy, the controller must not act on it.
+            if is_recorded && !is_undecided {
+                self.identities.undecided.remove(&name);
+            }
             if is_recorded && let Some(unconfirmed) = &mut self.identities.unconfirmed {
                 unconfirmed.remove(&name);
             }

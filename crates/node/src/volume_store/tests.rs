@@ -66,7 +66,7 @@ fn a_backup_never_supersedes_the_copy_that_it_was_taken_from() {
     b.directories = a.directories.clone();
     b.update(NAME, &Expected { recorded: Some(recorded), ..Expected::default() }).unwrap();
     assert!(b.hand_over(NAME, "c").is_err() && b.begin_refill(NAME).is_err());
-    assert!(a.hand_over(NAME, "c").unwrap().supersedes(&b.identity(NAME).unwrap().unwrap()));
+    assert!(compare(&b.identity(NAME).unwrap().unwrap(), &a.hand_over(NAME, "c").unwrap()).is_stale());
     open_and_write(&mut b, 1);
     assert!(!a.delete_superseded(NAME, &b.identity(NAME).unwrap().unwrap()).unwrap());
 }
@@ -85,31 +85,32 @@ fn objects_from_before_the_seal_do_not_open_a_source() {
 }
 
 #[test]
-fn only_related_copies_have_an_order() {
-    use arrivals::{Standing, compare};
-    let [own, other] = ["own", "other"].map(|token| Identity::unknown(State::Restored).opened(token.into()));
-    assert_eq!(compare(&other, &own.successor()), Standing::Unknown);
-    assert_eq!(compare(&own, &own.successor()), Standing::Behind);
-    assert_eq!(compare(&own, &own), Standing::Current);
-    assert_eq!(compare(&Identity { state: State::Restored, ..own.clone() }, &own), Standing::Unknown);
-    assert_eq!(compare(&own.successor().opened("next".into()), &own.successor()), Standing::Current);
+fn an_adopted_copy_replaces_the_recorded_one_once() {
+    let [mut a, ..] = machines();
+    let recorded = a.identities[NAME].opened("later".into());
+    let expected = Expected { recorded: Some(recorded.clone()), is_adopted: true, ..Expected::default() };
+    for _ in 0..2 {
+        a.update(NAME, &expected).unwrap();
+        assert_eq!(compare(&recorded, &a.identities[NAME]).age, Age::Older);
+        assert_eq!(a.identities[NAME].generation, 3);
+    }
 }
 
 #[test]
 fn an_outdated_arrival_is_kept_and_used_only_by_choice() {
     for steps in 0..4 {
-        for (arrival, generation, used) in [
-            (Arrival::Unchecked, 1, Some(1)),
-            (Arrival::Unchecked, 5, None),
-            (Arrival::Chosen, 5, Some(6)),
-            (Arrival::Unchecked, 3, None),
-            (Arrival::Newer, 3, Some(4)),
+        for (arrival, generation, is_used) in [
+            (Arrival::Unchecked, 1, true),
+            (Arrival::Unchecked, 5, false),
+            (Arrival::Chosen, 5, true),
+            (Arrival::Unchecked, 3, false),
         ] {
             let [mut store, ..] = machines();
             let own = store.identity(NAME).unwrap().unwrap();
             let token = if generation == 3 { "unrelated".into() } else { own.token.clone() };
+            let dismissed = (generation == 3).then(|| own.token.clone());
             let recorded = Some(Identity { generation, token, ..own.clone() });
-            let expected = Expected { uid: "v1".into(), recorded, ..Expected::default() };
+            let expected = Expected { uid: "v1".into(), recorded, dismissed, ..Expected::default() };
             store.arrivals.insert(NAME.into(), arrival);
             store.steps_left = Some(steps);
             let volumes = BTreeMap::from([(NAME.to_owned(), Some(expected))]);
@@ -120,10 +121,13 @@ fn an_outdated_arrival_is_kept_and_used_only_by_choice() {
                 assert!(store.require_open(NAME).is_err() && store.hand_over(NAME, "b").is_err());
             }
             store.inspect(&volumes, false).unwrap();
-            assert_eq!(store.identity(NAME).unwrap().map(|found| found.generation), used);
+            assert_eq!(
+                store.identity(NAME).unwrap().map(|found| found.generation > generation),
+                is_used.then_some(true)
+            );
             assert!(store.arrivals.is_empty());
-            assert_eq!(store.require_open(NAME).is_ok(), used.is_some());
-            assert!(!store.identities[NAME].descends_from(&own));
+            assert_eq!(store.require_open(NAME).is_ok(), is_used);
+            assert_eq!(store.identities[NAME].ancestors.contains(&own.token), generation == 1);
             assert_eq!(Vec::from_iter(store.directories.values()), [&[0]]);
         }
     }

@@ -185,12 +185,14 @@ impl Unpacked {
                 let is_own = workspace::is_generated(&name) && named_disks::arrivals::of(data_dir, &name)?.is_none();
                 if self.manifest.find(&name).map_or(is_own, |volume| volume.member.is_some()) {
                     discard(disks::path_of(&volumes, &name), &self.workspace.beside_volume(&node, &name)?)?;
-                    forget(&name)?;
+                    if self.manifest.find(&name).is_none() {
+                        forget(&name)?;
+                    }
                 }
             }
-            // A volume that has moved since the checkpoint has left its identity here.
+            // A volume that has moved since the checkpoint has left its identity here, too.
             for volume in self.manifest.volumes.iter().filter(|volume| volume.member.is_some()) {
-                forget(name_of(&volume.name))?;
+                named_disks::inheritance::give_up(data_dir, &node, name_of(&volume.name))?;
             }
         }
         self.moves.iter().try_for_each(|(from, to)| fs::rename(from, to))?;

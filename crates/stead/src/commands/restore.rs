@@ -24,7 +24,6 @@ mod snapshots;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use stead_backup_format::archive::{Archive, Contents, name_of};
@@ -191,12 +190,10 @@ struct Unpacked<'a> {
     changes: Changes,
     /// The identity of each volume in the backup.
     identities: BTreeMap<String, Identity>,
-    saved_at: SystemTime,
 }
 
 impl Unpacked<'_> {
     fn note_identities(&mut self, backup: &Contents) {
-        self.saved_at = backup.time.unwrap_or(SystemTime::UNIX_EPOCH);
         for (key, volume) in backup.objects.iter().filter(|(key, _)| key.kind == stead_control::names::VOLUME) {
             self.identities.insert(key.name.to_string(), objects::saved_identity(volume));
         }
@@ -211,7 +208,7 @@ impl Unpacked<'_> {
         let last = std::path::absolute(workspace::volume_path(self.data_dir, node, name))?;
         self.changes.places.insert(name.into(), last.clone());
         let saved = self.identities.get(name);
-        let remains = inheritance::recover(self.data_dir, node, name, saved, self.saved_at)?;
+        let remains = inheritance::recover(self.data_dir, node, name, saved)?;
         if remains == Remains::SetAside {
             complain!(
                 "stead: the backup of {name} is used, because the copy on its disk may be outdated; that is kept as an orphan"
@@ -226,18 +223,6 @@ impl Unpacked<'_> {
         }
         self.moves.push((place.clone(), last));
         Ok(Some(place))
-    }
-
-    /// A named disk may have volumes of which the backup has only the objects.
-    fn review_other_volumes(&self) -> Result<()> {
-        for (name, saved) in &self.identities {
-            if !self.changes.places.contains_key(name)
-                && inheritance::review(self.data_dir, name, saved, self.saved_at)?
-            {
-                complain!("stead: the copy of {name} on its disk may be outdated, and is kept as an orphan");
-            }
-        }
-        Ok(())
     }
 
     /// The volumes of other machines stay there, where they are newer, unless those are lost.
@@ -295,7 +280,6 @@ fn unpack(
         workspace: Workspace::create(data_dir)?,
         moves: Vec::new(),
         identities: BTreeMap::new(),
-        saved_at: SystemTime::UNIX_EPOCH,
         changes: Changes { is_new_machine: true, takes_over: asked.is_for_recovery, ..Changes::default() },
     };
     let record = unpacked.workspace.directory().join(RECORD);
@@ -327,7 +311,6 @@ fn unpack(
         (statics, archive.check_volumes(), archive.contents)
     };
     ensure!(record.join(SETTINGS).exists(), "this is no archive of `stead backup`: it has no {SETTINGS}");
-    unpacked.review_other_volumes()?;
     objects::adapt(&record.join(exported::FILE), &unpacked.changes)?;
     statics.finish()?;
     let mut moves = unpacked.moves;

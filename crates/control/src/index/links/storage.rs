@@ -62,7 +62,7 @@ pub fn of_lease(lease: &Object) -> Vec<Link> {
         return Vec::new();
     }
     let report = Report::of(lease, HELD).unwrap_or_default();
-    let mut links: Vec<Link> = report.copies.into_keys().map(Link::HoldsCopy).collect();
+    let mut links: Vec<Link> = report.into_volumes().map(Link::HoldsCopy).collect();
     if !links.is_empty() || lease.meta.annotation(SUPERSEDED).is_some() {
         links.push(Link::HoldsCopies);
     }

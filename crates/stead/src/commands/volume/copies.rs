@@ -14,6 +14,7 @@ use stead_kinds::persistentvolume::identity::Record;
 use stead_kinds::persistentvolume::replicas::Replicas;
 use stead_kinds::persistentvolume::{directory, moves, nfs};
 use stead_node::node_of_directory;
+use stead_planner::copies::{Age, compare};
 use stead_store::Snapshot;
 
 use crate::terminal::table::Table;
@@ -45,6 +46,9 @@ pub struct Data {
     /// `NAMESPACE/NAME` of the claim or the VolumeSnapshot.
     pub of: Option<String>,
     pub generation: Option<u64>,
+    /// It is empty if the copy has no identity.
+    #[serde(skip)]
+    pub token: String,
     /// Whether the node has listed it. Otherwise only the objects say that it is there.
     pub is_confirmed: bool,
 }
@@ -101,11 +105,13 @@ fn combine(objects: &Snapshot, listed: &BTreeMap<String, Vec<Holding>>) -> Vec<D
                 kind: kind_of_unexpected(objects, holding),
                 of: None,
                 generation: None,
+                token: String::new(),
                 is_confirmed: true,
             });
             data.is_confirmed = true;
             if let Some(identity) = &holding.identity {
                 data.generation = Some(identity.generation);
+                data.token.clone_from(&identity.token);
                 if data.of.is_none() && !identity.claim.is_empty() {
                     data.of = Some(identity.claim.clone());
                 }
@@ -149,6 +155,7 @@ fn expected_of(object: &Object) -> Vec<Data> {
         kind,
         of: of.map(|(namespace, name)| format!("{namespace}/{name}")),
         generation: Record::of(object).map(|record| record.identity.generation),
+        token: String::new(),
         is_confirmed: false,
     };
     nodes.into_iter().map(data_on).collect()
@@ -160,8 +167,8 @@ fn kind_of_unexpected(objects: &Snapshot, holding: &Holding) -> Kind {
         (Form::Replica, _) => Kind::Replica,
         (_, None) => Kind::Orphan,
         (_, Some(volume)) => match Record::of(volume).zip(holding.identity.as_ref()) {
-            Some((record, own)) if record.identity.covers(own) => Kind::Stale,
-            Some((record, own)) if own.descends_from(&record.identity) => Kind::Newer,
+            Some((record, own)) if compare(own, &record.identity).is_covered => Kind::Stale,
+            Some((record, own)) if compare(own, &record.identity).age == Age::Newer => Kind::Newer,
             _ => Kind::Diverged,
         },
     }

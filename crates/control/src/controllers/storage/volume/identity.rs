@@ -14,10 +14,12 @@ use stead_api::{Key, Object};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::machine::{ROLL_CALL, epoch, has_joined};
+use stead_kinds::persistentvolume::disks::disk_of;
 use stead_kinds::persistentvolume::identity::{
-    self, ADOPT, HELD, Identity, NEWEST, NOTICE, RECORD, Record, Report, SUPERSEDED, State,
+    self, ADOPT, DISMISSED, HELD, Identity, NEWEST, NOTICE, RECORD, Record, Report, SUPERSEDED, State,
 };
 use stead_kinds::persistentvolume::moves::{self, Move, SEALED};
+use stead_planner::copies::{Age, compare};
 use stead_store::Event;
 
 use super::directory;
@@ -58,7 +60,7 @@ fn unsettled_keys(view: &View) -> Vec<Key> {
     let mut keys: Vec<Key> = view.index.links.with(&Link::CopyInDoubt).cloned().collect();
     for lease in view.linked(&Link::HoldsCopies) {
         keys.push(lease.key.clone());
-        keys.extend(Report::of(lease, HELD).unwrap_or_default().copies.keys().map(|name| Key::new(VOLUME, "", name)));
+        keys.extend(Report::of(lease, HELD).unwrap_or_default().into_volumes().map(|name| Key::new(VOLUME, "", &name)));
     }
     for object in view.list(VOLUME_MOVE, "") {
         keys.extend(keys_of_move(view, object));
@@ -109,7 +111,9 @@ fn woken_by_namespace(view: &View, event: &Event) -> Vec<Key> {
 fn reconcile(view: &View, key: &Key) -> Plan {
     match view.at(key) {
         Some(lease) if key.kind == LEASE => list_superseded(view, lease),
-        Some(volume) if moves::is_movable(volume) => carry_out(view, volume, decide(view, volume)),
+        Some(volume) if moves::is_movable(volume) || disk_of(&key.name).is_some() => {
+            carry_out(view, volume, decide(view, volume))
+        }
         _ => Plan::none(),
     }
 }
@@ -137,7 +141,7 @@ fn report_of(view: &View, node: &str) -> Option<Report> {
 /// Whether the record shows the disk of the volume's node as it is in this epoch.
 fn is_current(view: &View, volume: &Object, record: &Record) -> bool {
     directory::node_of(view, volume).is_some_and(|home| *home.key.name == record.node)
-        && report_of(view, &record.node).is_some()
+        && report_of(view, &record.node).is_some_and(|report| !report.undecided.contains(&*volume.key.name))
 }
 
 fn is_moving(view: &View, volume: &Object) -> bool {
@@ -147,11 +151,13 @@ fn is_moving(view: &View, volume: &Object) -> bool {
 
 fn rivals<'a>(view: &View<'a>, volume: &Object) -> Vec<Rival<'a>> {
     let home = directory::node_of(view, volume).map(|home| &home.key);
+    let dismissed = identity::dismissed(volume.meta.annotation(DISMISSED));
     let mut all = Vec::new();
     for lease in view.linked(&Link::HoldsCopy(volume.key.name.to_string())) {
         if let Some(node) = view.get(NODE, "", &lease.key.name).filter(|node| Some(&node.key) != home)
             && let Some(mut report) = report_of(view, &node.key.name)
             && let Some(identity) = report.copies.remove(&*volume.key.name)
+            && dismissed.get(&*node.key.name) != Some(&identity.token)
         {
             all.push(Rival { node, identity });
         }
@@ -159,9 +165,23 @@ fn rivals<'a>(view: &View<'a>, volume: &Object) -> Vec<Rival<'a>> {
     all
 }
 
+/// The volume's node, if that waits for a choice about its copy.
+fn undecided_node<'a>(view: &View<'a>, volume: &Object) -> Option<&'a str> {
+    let home = &*directory::node_of(view, volume)?.key.name;
+    report_of(view, home)?.undecided.contains(&*volume.key.name).then_some(home)
+}
+
 fn decide<'a>(view: &View<'a>, volume: &Object) -> Decision<'a> {
+    let name = &volume.key.name;
     if let Some(chosen) = volume.meta.annotation(ADOPT) {
         return adopt(view, volume, chosen);
+    }
+    if let Some(node) = undecided_node(view, volume) {
+        return Decision::Notice(format!(
+            "its pods wait, because nothing shows whether the copy on the disk of node {node} is current; \
+             `stead volume adopt {name} --node {node}` starts them on it, or \
+             `stead volume dismiss {name} --node {node}` sets it aside, so that `stead recover` can restore a backup"
+        ));
     }
     let Some(record) = Record::of(volume) else { return Decision::Nothing };
     let own = &record.identity;
@@ -183,12 +203,18 @@ fn decide<'a>(view: &View<'a>, volume: &Object) -> Decision<'a> {
     {
         return follow;
     }
-    let matters = |other: &Identity| !own.is_closed() || other.generation >= own.generation;
-    let mut diverged = rivals.iter().filter(|rival| rival.identity.uid == own.uid && !own.covers(&rival.identity));
-    if let Some(Rival { node, identity }) = diverged.find(|rival| matters(&rival.identity)) {
+    for rival in rivals.iter().filter(|rival| rival.identity.uid == own.uid) {
+        let standing = compare(&rival.identity, own);
+        // An older copy keeps no pod waiting. It is named once the volume is open.
+        if standing.is_covered || own.is_closed() && standing.age == Age::Older {
+            continue;
+        }
+        let node = &rival.node.key.name;
         return Decision::Notice(format!(
-            "node {} has another copy (generation {}) than node {} (generation {}); `stead volume adopt` chooses one, and you remove the other",
-            node.key.name, identity.generation, record.node, own.generation
+            "node {node} has another copy, which may have writes that node {} lacks; \
+             `stead volume adopt {name} --node {node}` restarts the pods on it, or \
+             `stead volume dismiss {name} --node {node}` goes on without it; both keep both copies",
+            record.node
         ));
     }
     if !own.is_closed() {
@@ -206,14 +232,11 @@ fn decide<'a>(view: &View<'a>, volume: &Object) -> Decision<'a> {
 
 fn follow_newest<'a>(rivals: &[Rival<'a>], own: &Identity, is_own_reachable: bool) -> Decision<'a> {
     let is_ahead = |other: &Identity| {
-        if own.token.is_empty() {
-            other.uid == own.uid && matches!(other.state, State::Open | State::Received)
-        } else if !other.shares_token(own) {
-            other.descends_from(own)
-        } else if own.is_whole() {
-            !is_own_reachable && other.generation > own.generation
-        } else {
-            other.generation >= own.generation
+        let standing = compare(other, own);
+        match standing.age {
+            Age::Newer => !standing.is_covered || !is_own_reachable,
+            Age::Same => !own.is_whole(),
+            Age::Older | Age::Replacement | Age::Unknown => false,
         }
     };
     let ahead = rivals.iter().filter(|rival| rival.identity.is_whole() && is_ahead(&rival.identity));
@@ -258,6 +281,11 @@ fn adopt<'a>(view: &View<'a>, volume: &Object, chosen: &str) -> Decision<'a> {
     if is_moving(view, volume) {
         return Decision::Nothing;
     }
+    // A shared volume has no record, and stays on its node.
+    if !moves::is_movable(volume) {
+        let is_waiting = undecided_node(view, volume).is_some();
+        return if is_waiting { Decision::Nothing } else { Decision::Confirm(String::new()) };
+    }
     if directory::node_of(view, volume).is_none_or(|home| home.key != node.key) {
         return Decision::Follow(node, None);
     }
@@ -301,7 +329,10 @@ fn carry_out(view: &View, volume: &Object, decision: Decision) -> Plan {
             plan.note(Note::normal(about, "VolumeFound", format!("Using the copy on node {name}, which {why}")));
             directory::relocate(&mut value, node);
             annotate(&mut value, NEWEST, None);
-            annotate(&mut value, RECORD, identity.map(|identity| Record { node: name.to_owned(), identity }.text()));
+            // In an adoption the old record stays, and tells the node which data its copy replaces.
+            if let Some(identity) = identity {
+                annotate(&mut value, RECORD, Some(Record { node: name.to_owned(), identity }.text()));
+            }
         }
     }
     if value != volume.value() {
@@ -317,13 +348,14 @@ fn list_superseded(view: &View, lease: &Object) -> Plan {
         let Some(record) = Record::of(volume) else { return false };
         record.node != *lease.key.name
             && record.identity.is_open()
-            && record.identity.supersedes(copy)
+            && compare(copy, &record.identity).is_stale()
             && is_current(view, volume, &record)
             && ready_node(view, &record.node).is_some()
             && directory::error(volume).is_none()
             && !is_moving(view, volume)
     };
     let mut report = report_of(view, &lease.key.name).unwrap_or_default();
+    report.undecided.clear();
     report.copies.retain(|name, copy| is_superseded(name, copy));
     let text = (!report.copies.is_empty()).then(|| report.text());
     let mut plan = Plan::none();

@@ -20,7 +20,7 @@ fn second() -> Identity {
 
 fn report(world: &mut World, node: &str, epoch: &str, copy: Option<Identity>) {
     let copies = copy.into_iter().map(|copy| ("v".to_owned(), copy)).collect();
-    let report = Report { epoch: Some(epoch.into()), copies, is_truncated: false };
+    let report = Report { epoch: Some(epoch.into()), copies, ..Report::default() };
     let meta = json!({"name": node, "namespace": NODE_LEASES, "uid": node, "annotations": {HELD: report.text()}});
     world.put(LEASE, json!({"metadata": meta}));
 }
@@ -113,4 +113,29 @@ fn only_a_current_record_has_a_copy_deleted() {
     report(&mut world, "a", "yesterday", None);
     assert!(!deletes_on_b(&world));
     assert!(!deletes_on_b(&cluster(second(), Some(first(State::Open)))));
+}
+
+#[test]
+fn a_copy_is_named_until_that_very_one_is_dismissed() {
+    let restored = first(State::Restored).opened("restored".into());
+    let mut world = cluster(restored, Some(first(State::Open)));
+    assert!(decision(&world).contains("`stead volume dismiss v --node b`"));
+    let mut volume = world.view().get(VOLUME, "", "v").unwrap().value();
+    annotate(&mut volume, DISMISSED, Some(json!({"b": "first"}).to_string()));
+    world.put(VOLUME, volume);
+    assert_eq!(decision(&world), "nothing");
+    assert!(!deletes_on_b(&world));
+    report(&mut world, "b", "today", Some(second()));
+    assert!(decision(&world).starts_with("node b has another copy"));
+}
+
+#[test]
+fn an_undecided_copy_asks_for_a_choice_and_has_no_other_deleted() {
+    let mut world = cluster(second(), Some(handed_over()));
+    let report = Report { epoch: Some("today".into()), undecided: ["v".into()].into(), ..Report::default() };
+    let mut lease = world.view().get(LEASE, NODE_LEASES, "a").unwrap().value();
+    annotate(&mut lease, HELD, Some(report.text()));
+    world.put(LEASE, lease);
+    assert!(decision(&world).contains("`stead volume adopt v --node a`"));
+    assert!(!deletes_on_b(&world));
 }
