@@ -22,7 +22,7 @@ pub use alerts::{AlertSettings, Alerts};
 pub use cluster::Cluster;
 pub use copy::{ClaimFiles, CopyNamespace, HelperFlags, Import};
 pub use daily::{Addons, Kubectl, Logs, Nodes, OnNode, Pause, Profiles, Service, Ssh};
-pub use data::{Adopt, Backup, Disks, FoundVolumes, Promote, Repair, Restore, Volumes};
+pub use data::{Adopt, Backup, Disks, Dismiss, FoundVolumes, Promote, Repair, Restore, Volumes};
 pub use fleet::{Support, Upgrade};
 pub use machines::{Certificates, Join, Migrate, Token};
 pub use minikube::MinikubeFlags;

@@ -184,6 +184,8 @@ pub enum Volumes {
     Export(super::ClaimFiles),
     /// Give an orphaned directory to a new claim, or choose the copy that a claim uses
     Adopt(Adopt),
+    /// Go on without a copy that `stead status` asks about; its data is kept
+    Dismiss(Dismiss),
     /// Go on with one replica of a replicated claim, and give up the writes that only the other has
     Promote(Promote),
     /// Spread the replicas of StatefulSets over the nodes again, one at a time and within their disruption budgets
@@ -227,6 +229,20 @@ pub struct Adopt {
     /// The orphan is a block volume
     #[arg(long, requires = "size")]
     pub block: bool,
+    /// Do not ask before replacing a claim of that name, whose volume is kept
+    #[arg(long)]
+    pub yes: bool,
+    #[command(flatten)]
+    pub cluster: Cluster,
+}
+
+#[derive(Args, Clone, Debug, PartialEq)]
+pub struct Dismiss {
+    /// Name of the directory, as in `stead volume list`
+    pub directory: String,
+    /// Node that has the copy
+    #[arg(long, value_name = "NODE")]
+    pub node: String,
     #[command(flatten)]
     pub cluster: Cluster,
 }

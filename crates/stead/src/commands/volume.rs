@@ -2,8 +2,10 @@
 
 mod adopt;
 pub(crate) mod copies;
+mod dismiss;
 pub mod promote;
 pub mod rebalance;
+mod replace_claim;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
@@ -34,6 +36,7 @@ pub fn run(command: &Volumes) -> Result<()> {
         Volumes::List { cluster, output, .. } => list(&cluster.data_dir, output.is_some()),
         Volumes::Import(_) | Volumes::Export(_) => bail!("this command belongs to the crate `copy`"),
         Volumes::Adopt(asked) => adopt::run(asked),
+        Volumes::Dismiss(asked) => dismiss::run(asked),
         Volumes::Promote(asked) => promote::run(asked),
         Volumes::Rebalance { set, namespace, cluster } => rebalance::run(&cluster.data_dir, namespace, set.as_deref()),
         Volumes::Move { claim, to, namespace, cluster } => {

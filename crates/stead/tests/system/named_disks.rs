@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use crate::cluster::Cluster;
 use crate::sets::{self, files, fill};
 use crate::site::Site;
+use crate::volume_identity::advice;
 
 const CLASS: &str = "---
 {apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: fast}, provisioner: stead.local/directory,
@@ -87,12 +88,16 @@ fn restore_whole(cluster: &Cluster, written: &str) {
         cluster.stead("restore all.tar").ok();
     };
     restore();
-    // The system disk is lost, and the other one has later writes than the backup.
+    // The system disk is lost, and the other one has later writes than the backup, but no identity to prove it.
+    cluster.sh("rm -r mnt-data/*/*/volumes/.identities").ok();
     cluster.sh("echo later > $(echo mnt-data/*/*/volumes/pvc-*)/row && rm -r data").ok();
     cluster.sh("mv $(dirname mnt-data/*/*/volumes/pvc-* | xargs dirname) mnt-data/stead-volumes/other-name").ok();
     restore();
     cluster.start("").ok();
     crate::images::load(cluster, &crate::images::busybox("box:1"));
+    let adopt = advice(cluster, "adopt");
+    cluster.kubectl("exec db-0 -- true").fails();
+    cluster.stead(&adopt).ok();
     has_data_on_disk(cluster, "db-0", written);
     cluster.kubectl("exec db-0 -- cat /data/row").says("later");
 
@@ -111,7 +116,7 @@ fn restore_whole(cluster: &Cluster, written: &str) {
     cluster.sh("ls mnt-data/*/*/volumes/*-on-ssd/owners mnt-data/*/*/volumes/*.old-*/row").ok();
     cluster.sh("ls mnt-data/*/*/volumes/*-on-ssd/row").fails();
 
-    // This copy has no identity, because no cluster has started on it.
+    // No cluster has started on this copy.
     cluster.sh("rm -r data && stead disk add ssd mnt-data --data-dir data").ok();
     cluster.stead("restore newer.tar 2>&1").says("may be outdated");
 }
@@ -193,6 +198,15 @@ fn a_machine_that_has_forgotten_its_disks_starts_no_pod_on_an_earlier_one() {
     }
     has_data_on_disk(cluster, "db-0", written);
     has_generation(cluster, 4);
+
+    // Nothing shows the age of this copy, and the time of a file does not count.
+    cluster.sh("stead down --data-dir data && stead disk remove ssd --keep-data --data-dir data").ok();
+    cluster.sh("cd mnt-next/*/*/volumes && rm -r .identities && touch -d tomorrow $(echo pvc-*)/doubt").ok();
+    cluster.sh("stead disk add ssd mnt-next --data-dir data && stead up --data-dir data").ok();
+    cluster.stead(&advice(cluster, "dismiss")).ok();
+    cluster.stead("recover --from all.tar --yes").ok();
+    has_data_on_disk(cluster, "db-0", written);
+    cluster.sh("ls mnt-next/*/*/volumes/*.old-*/doubt && ! kubectl exec db-0 -- ls /data/doubt").ok();
 
     for command in ["down", "disk remove ssd --keep-data", "delete"] {
         cluster.stead(command).ok();

@@ -22,6 +22,44 @@ fn runs_with(cluster: &Cluster, node: &str, day: &str) {
     cluster.kubectl("exec db-0 -- cat /data/day").says(day);
 }
 
+/// Waits until `stead status` advises this command of `stead volume`, and returns its arguments.
+#[track_caller]
+pub fn advice(cluster: &Cluster, verb: &str) -> String {
+    let find = format!("stead status --data-dir data | grep '^problem' | grep -o 'volume {verb} pvc-[^`]*'");
+    cluster.eventually(&find);
+    cluster.sh(&find).ok().lines().next().unwrap().to_owned()
+}
+
+#[test]
+fn a_diverged_copy_is_a_problem_until_it_is_dismissed_or_taken() {
+    let cluster = &sets::cluster("diverged", 2);
+    let mut set = sets::manifest(cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(1);
+    set["spec"]["volumeClaimTemplates"] = json!([sets::claim("data"), sets::claim("wal")]);
+    cluster.kubectl("cordon node-1").ok();
+    sets::roll_out(cluster, &set);
+    cluster.sh("kubectl uncordon node-1 && kubectl exec db-0 -- sh -c 'echo monday > /data/day'").ok();
+    let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    cluster.eventually("[ $(ls data/nodes/node-0/volumes/.identities | wc -l) = 2 ]");
+    cluster.stead("down").ok();
+    cluster
+        .sh(&format!("cd data/nodes && cp -a node-0/volumes node-1 && echo friday > node-1/volumes/{volume}/day"))
+        .ok();
+    cluster.start("").ok();
+    let adopt = advice(cluster, "adopt");
+    cluster.stead("status --check").fails();
+    assert!(cluster.stead(&format!("volume dismiss {volume} --node node-0")).fails().contains("nothing was changed"));
+    let dismiss = advice(cluster, "dismiss");
+    cluster.stead(&dismiss).ok();
+    cluster.eventually(&format!("! stead status --data-dir data | grep '{dismiss}'"));
+    runs_with(cluster, "node-0", "monday");
+    cluster.stead(&adopt).ok();
+    runs_with(cluster, "node-1", "friday");
+    cluster.eventually("stead status --check --data-dir data");
+    cluster.stead(&format!("volume adopt {volume} --node node-0")).ok();
+    runs_with(cluster, "node-0", "monday");
+}
+
 #[test]
 fn restored_objects_follow_a_move_and_restored_data_wins() {
     let cluster = &with_database("follow");
@@ -81,12 +119,25 @@ fn data_without_a_claim_is_named_and_adopted() {
 #[test]
 fn a_restore_names_the_orphan_of_its_claim() {
     let cluster = &with_database("orphan-beside");
+    let orphan = cluster.value("pvc data-db-0", "{.spec.volumeName}");
     cluster.stead("backup all.tar --volumes").ok();
     let retain = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
     cluster
         .sh(&format!("kubectl patch $(kubectl get pv -o name) -p '{retain}' && kubectl delete sts,pvc,pv --all"))
         .ok();
     cluster.stead("restore all.tar -n default 2>&1").says("node node-0 has other data of claim default/data-db-0");
+
+    // The orphan takes the place of the restored claim, and then gives it back.
+    let policy = json!({"spec": {"persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"}}});
+    cluster.kubectl(&format!("patch sts db -p '{policy}'")).ok();
+    cluster.eventually("kubectl exec db-0 -- sh -c 'echo tuesday > /data/day'");
+    let restored = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    let node = cluster.value("pod db-0", "{.spec.nodeName}");
+    assert!(cluster.stead(&format!("volume adopt {orphan}")).fails().contains("add --yes"));
+    cluster.stead(&format!("volume adopt {orphan} --yes")).ok();
+    runs_with(cluster, "node-0", "monday");
+    cluster.stead(&format!("volume adopt {restored} --yes")).ok();
+    runs_with(cluster, &node, "tuesday");
 }
 
 #[test]

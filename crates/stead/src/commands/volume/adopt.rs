@@ -1,6 +1,7 @@
 //! `stead volume adopt`: gives a directory without a claim to a new one, or chooses among the copies of a volume.
 //!
 //! Guarantees: it writes only objects, and can be repeated after an interruption. An orphan gets the policy Retain.
+//! The data that the claim had before is kept.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,26 +13,86 @@ use stead_client::Client;
 use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, STORAGE_CLASS, VOLUME, VOLUMES_DIRECTORY};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::{self, DIRECTORY_MADE};
-use stead_kinds::persistentvolume::identity::ADOPT;
+use stead_kinds::persistentvolume::identity::{ADOPT, DISMISSED};
 use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
 use stead_kinds::persistentvolume::{SHARED_FROM, disks};
 
 use super::copies::{self, Data, Kind};
+use super::dismiss;
+use super::replace_claim::{self, Occupant};
 use crate::commands::restore::MANAGER;
-use crate::tell;
+use crate::{complain, tell};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_EVERY: Duration = Duration::from_millis(50);
+pub(super) const POLL_EVERY: Duration = Duration::from_millis(50);
 
 pub fn run(asked: &Adopt) -> Result<()> {
     let client = Client::new(&asked.cluster.data_dir);
-    let data = find(asked)?;
-    let key = Key::new(VOLUME, "", &data.directory);
-    let claim = match client.object(&key)? {
-        Some(volume) => choose_copy(client, asked, &data, &volume)?,
-        None => adopt_orphan(client, asked, &data)?,
+    let all = copies::of_cluster(&asked.cluster.data_dir)?;
+    let data = find(&all, &asked.directory, asked.node.as_deref())?;
+    let Some(volume) = client.object(&Key::new(VOLUME, "", &data.directory))? else {
+        return await_adoption(client, &adopt_orphan(client, asked, data)?, data);
     };
+    let claim = choose_copy(client, asked, data, &volume, &all)?;
+    let mut chosen = vec![(claim.clone(), data)];
+    // A pod needs all its claims on one node, and from one moment.
+    for pod in replace_claim::pods_of(client, &claim)? {
+        if !pod.has_controller && pod.node.as_ref().is_some_and(|node| *node != data.node) {
+            complain!("stead: pod {} has no controller; create it again to give it this copy", pod.key.name);
+        }
+        for other in &pod.claims {
+            if chosen.iter().all(|(known, _)| known != other)
+                && let Some(copy) = choose_along(client, other, &data.node, &all)?
+            {
+                chosen.push((other.clone(), copy));
+            }
+        }
+    }
+    for (claim, data) in chosen {
+        await_adoption(client, &claim, data)?;
+        for Data { directory, node, .. } in passed_over(data, &all) {
+            complain!("the copy on node {node} is kept; `stead volume adopt {directory} --node {node}` changes to it");
+        }
+    }
+    Ok(())
+}
+
+/// Chooses the second copy of a claim, if this node has one.
+fn choose_along<'a>(client: Client, claim: &Key, node: &str, all: &'a [Data]) -> Result<Option<&'a Data>> {
+    for data in all.iter().filter(|data| data.node == node && matches!(data.kind, Kind::Diverged | Kind::Newer)) {
+        let key = Key::new(VOLUME, "", &data.directory);
+        if let Some(volume) = client.object(&key)?
+            && bound_claim(&volume).as_ref() == Some(claim)
+        {
+            client.patch_object(&key, &choice(&volume, data, all))?;
+            return Ok(Some(data));
+        }
+    }
+    Ok(None)
+}
+
+fn passed_over<'a>(chosen: &'a Data, all: &'a [Data]) -> impl Iterator<Item = &'a Data> {
+    let others = all.iter().filter(|other| other.directory == chosen.directory && other.node != chosen.node);
+    others.filter(|other| other.is_confirmed && other.kind != Kind::Stale)
+}
+
+/// The patch that chooses one copy, and so answers the question about the others.
+fn choice(volume: &Value, chosen: &Data, all: &[Data]) -> Value {
+    let mut dismissed = dismiss::tokens_in(volume);
+    dismissed.remove(&chosen.node);
+    dismissed.extend(passed_over(chosen, all).map(|other| (other.node.clone(), other.token.clone())));
+    let annotations = json!({ADOPT: chosen.node, DISMISSED: json!(dismissed).to_string()});
+    json!({"metadata": {"uid": volume["metadata"]["uid"], "annotations": annotations}})
+}
+
+pub(super) fn bound_claim(volume: &Value) -> Option<Key> {
+    let part = |field: &str| volume["spec"]["claimRef"][field].as_str().unwrap_or_default();
+    (volume["status"]["phase"] == "Bound").then(|| Key::new(CLAIM, part("namespace"), part("name")))
+}
+
+fn await_adoption(client: Client, claim: &Key, data: &Data) -> Result<()> {
+    let key = Key::new(VOLUME, "", &data.directory);
     let begin = Instant::now();
     loop {
         let volume = client.object(&key)?.context("the volume was deleted meanwhile")?;
@@ -49,13 +110,12 @@ pub fn run(asked: &Adopt) -> Result<()> {
     Ok(())
 }
 
-fn find(asked: &Adopt) -> Result<Data> {
-    let name = &asked.directory;
-    let mut all = copies::of_cluster(&asked.cluster.data_dir)?;
+pub(super) fn find<'a>(all: &'a [Data], name: &str, node: Option<&str>) -> Result<&'a Data> {
+    let mut all = Vec::from_iter(all);
     let is_whole_name = name.is_empty() || all.iter().any(|data| data.directory == *name);
     all.retain(|data| if is_whole_name { data.directory == *name } else { data.directory.starts_with(name) });
     ensure!(all.iter().all(|data| data.directory == all[0].directory), "several directories begin with {name}");
-    all.retain(|data| asked.node.as_ref().is_none_or(|node| *node == data.node));
+    all.retain(|data| node.is_none_or(|node| node == data.node));
     let nodes: Vec<&str> = all.iter().map(|data| data.node.as_str()).collect();
     ensure!(nodes.len() <= 1, "the nodes {} have {name}; choose one with --node", nodes.join(", "));
     let data = all.pop().filter(|data| data.is_confirmed);
@@ -70,7 +130,7 @@ fn find(asked: &Adopt) -> Result<Data> {
 
 fn adopt_orphan(client: Client, asked: &Adopt, data: &Data) -> Result<Key> {
     ensure!(data.kind == Kind::Orphan, "a static volume uses {}", data.directory);
-    let claim = new_claim_key(client, asked, data)?;
+    let claim = new_claim_key(asked, data)?;
     let size = match &asked.size {
         Some(size) => size.clone(),
         None => {
@@ -96,8 +156,12 @@ fn adopt_orphan(client: Client, asked: &Adopt, data: &Data) -> Result<Key> {
     annotations[FOLLOW_POD] = json!("true");
     annotations[ADOPT] = json!(data.node);
     client.check_object(CLAIM, &claim_for(&claim, &volume), MANAGER)?;
+    let occupant = Occupant::confirm(client, &claim, &volume, asked.yes)?;
+    if let Some(occupant) = &occupant {
+        occupant.fit(&mut volume["spec"]);
+    }
     ensure!(client.create_object(VOLUME, &volume, MANAGER)?, "somebody else has adopted it meanwhile");
-    create_claim(client, &claim, &volume)?;
+    create_claim(client, &claim, &volume, occupant)?;
     Ok(claim)
 }
 
@@ -114,36 +178,38 @@ fn class_for(client: Client, directory: &str) -> Result<String> {
     Ok(String::new())
 }
 
-fn choose_copy(client: Client, asked: &Adopt, data: &Data, volume: &Value) -> Result<Key> {
+fn choose_copy(client: Client, asked: &Adopt, data: &Data, volume: &Value, all: &[Data]) -> Result<Key> {
     let name = &data.directory;
     let spec = &volume["spec"];
     let annotations = &volume["metadata"]["annotations"];
     let is_plain = annotations["pv.kubernetes.io/provisioned-by"] == DIRECTORY_PROVISIONER
-        && annotations[SHARED_FROM].is_null()
+        && (annotations[SHARED_FROM].is_null() || data.kind == Kind::Claim && disks::disk_of(name).is_some())
         && annotations[REPLICATED].is_null();
     ensure!(is_plain, "volume {name} is static, shared or replicated");
     ensure!(volume["metadata"]["deletionTimestamp"].is_null(), "volume {name} is being deleted");
     let is_same_size = asked.size.as_ref().is_none_or(|size| spec["capacity"]["storage"] == **size);
     ensure!(is_same_size && (!asked.block || spec["volumeMode"] == "Block"), "volume {name} has another size or mode");
     let key = Key::new(VOLUME, "", name);
-    let mut patch = json!({"metadata": {"uid": volume["metadata"]["uid"], "annotations": {ADOPT: data.node}}});
-    if volume["status"]["phase"] == "Bound" {
-        let part = |field: &str| spec["claimRef"][field].as_str().unwrap_or_default();
-        let own = Key::new(CLAIM, part("namespace"), part("name"));
+    let mut patch = choice(volume, data, all);
+    if let Some(own) = bound_claim(volume) {
         let is_same_claim = asked.claim.as_ref().is_none_or(|text| claim_key(text) == own);
         ensure!(is_same_claim, "volume {name} belongs to claim {}/{}", own.namespace, own.name);
         client.patch_object(&key, &patch)?;
         return Ok(own);
     }
-    let claim = new_claim_key(client, asked, data)?;
+    let claim = new_claim_key(asked, data)?;
     client.check_object(CLAIM, &claim_for(&claim, volume), MANAGER)?;
+    let occupant = Occupant::confirm(client, &claim, volume, asked.yes)?;
     // Another claim may be bound at this moment.
     patch["metadata"]["resourceVersion"] = volume["metadata"]["resourceVersion"].clone();
     patch["spec"] = json!({"claimRef": reference_to(&claim), "persistentVolumeReclaimPolicy": "Retain"});
     patch["spec"]["claimRef"]["uid"] = Value::Null;
     patch["spec"]["claimRef"]["resourceVersion"] = Value::Null;
+    if let Some(occupant) = &occupant {
+        occupant.fit(&mut patch["spec"]);
+    }
     client.patch_object(&key, &patch)?;
-    create_claim(client, &claim, volume)?;
+    create_claim(client, &claim, &client.object(&key)?.context("the volume was deleted meanwhile")?, occupant)?;
     Ok(claim)
 }
 
@@ -152,19 +218,17 @@ fn claim_key(text: &str) -> Key {
     Key::new(CLAIM, namespace, name)
 }
 
-/// A claim that exists will do only if it names this volume, as after the loss of the volume's object.
-fn new_claim_key(client: Client, asked: &Adopt, data: &Data) -> Result<Key> {
+fn new_claim_key(asked: &Adopt, data: &Data) -> Result<Key> {
     let text = asked.claim.as_ref().or(data.of.as_ref()).context("its claim is unknown; name one with --claim")?;
-    let key = claim_key(text);
-    let is_free = client.object(&key)?.is_none_or(|claim| claim["spec"]["volumeName"] == *data.directory);
-    ensure!(is_free, "claim {text} exists; name another with --claim, or scale its workload to 0 and delete it");
-    Ok(key)
+    Ok(claim_key(text))
 }
 
-fn create_claim(client: Client, key: &Key, volume: &Value) -> Result<()> {
-    client
-        .create_object(CLAIM, &claim_for(key, volume), MANAGER)
-        .context("the volume is reserved, but its claim was refused")?;
+fn create_claim(client: Client, key: &Key, volume: &Value, occupant: Option<Occupant>) -> Result<()> {
+    let mut claim = claim_for(key, volume);
+    if let Some(occupant) = occupant {
+        occupant.make_way_for(client, &mut claim)?;
+    }
+    client.create_object(CLAIM, &claim, MANAGER).context("the volume is reserved, but its claim was refused")?;
     Ok(())
 }
 

@@ -1,0 +1,120 @@
+//! Frees the name of a claim for an adopted volume. No workload is scaled, because that can delete other claims.
+//!
+//! Guarantees: the claim's volume is retained before the claim is deleted. By then the adopted volume is reserved for
+//! the name, so a claim that a StatefulSet makes anew gets it, also if the command is interrupted.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use stead_api::{Key, Quantity};
+use stead_client::Client;
+use stead_control::facts::list;
+use stead_control::names::{CLAIM, POD, VOLUME};
+use stead_json::{Value, json};
+
+use super::adopt::{POLL_EVERY, bound_claim};
+use crate::complain;
+use crate::terminal::confirm::Consent;
+
+/// A database may take long to shut down.
+const STOP_TIMEOUT: Duration = Duration::from_secs(600);
+
+pub struct User {
+    pub key: Key,
+    pub node: Option<String>,
+    pub has_controller: bool,
+    pub claims: Vec<Key>,
+}
+
+pub fn pods_of(client: Client, claim: &Key) -> Result<Vec<User>> {
+    let namespace = &claim.namespace;
+    let mut users = Vec::new();
+    for pod in client.list::<Value>(&format!("/api/v1/namespaces/{namespace}/pods"))? {
+        let volumes = list(&pod["spec"]["volumes"]).iter();
+        let names = volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str());
+        users.push(User {
+            key: Key::new(POD, namespace, pod["metadata"]["name"].as_str().unwrap_or_default()),
+            node: pod["spec"]["nodeName"].as_str().map(str::to_owned),
+            has_controller: list(&pod["metadata"]["ownerReferences"]).iter().any(|owner| owner["controller"] == true),
+            claims: names.map(|name| Key::new(CLAIM, namespace, name)).collect(),
+        });
+    }
+    users.retain(|user| user.claims.contains(claim));
+    Ok(users)
+}
+
+/// A claim that has the wanted name, and another volume or none.
+pub struct Occupant {
+    key: Key,
+    claim: Value,
+    /// The larger of the claim's request and the size of the adopted volume.
+    size: Value,
+}
+
+impl Occupant {
+    /// Fails if there is such a claim, and it may not be replaced. It changes nothing.
+    pub fn confirm(client: Client, key: &Key, volume: &Value, yes: bool) -> Result<Option<Occupant>> {
+        let Some(claim) = client.object(key)? else { return Ok(None) };
+        let spec = &claim["spec"];
+        if spec["volumeName"] == volume["metadata"]["name"] {
+            return Ok(None);
+        }
+        let exists = format!("claim {}/{} exists", key.namespace, key.name);
+        let other = "name another with --claim";
+        ensure!(spec["volumeMode"] == volume["spec"]["volumeMode"], "{exists} with another volumeMode; {other}");
+        for pod in pods_of(client, key)? {
+            ensure!(pod.has_controller, "{exists}, and nothing would replace its pod {}; {other}", pod.key.name);
+        }
+        let effect = "restarts its pods on this data, and keeps its present volume";
+        let is_agreed = Consent::of(yes).ask(&format!("The {exists}. This {effect}. Go on?"))?;
+        ensure!(is_agreed, "{exists}; {other}, or add --yes, which {effect}");
+        let bytes = |size: &&Value| Quantity::from_value(size).map_or(0, |size| size.value());
+        let requested = &spec["resources"]["requests"]["storage"];
+        let size = std::cmp::max_by_key(requested, &volume["spec"]["capacity"]["storage"], bytes).clone();
+        Ok(Some(Occupant { key: key.clone(), claim, size }))
+    }
+
+    /// Makes the spec of the adopted volume satisfy a claim like this one.
+    pub fn fit(&self, spec: &mut Value) {
+        spec["capacity"] = json!({"storage": self.size});
+        for field in ["accessModes", "storageClassName"] {
+            spec[field] = self.claim["spec"][field].clone();
+        }
+    }
+
+    /// Deletes the claim and its pods. The successor gets what Helm and operators know the claim by.
+    pub fn make_way_for(self, client: Client, successor: &mut Value) -> Result<()> {
+        let meta = &self.claim["metadata"];
+        for field in ["labels", "ownerReferences"] {
+            successor["metadata"][field] = meta[field].clone();
+        }
+        for (name, value) in meta["annotations"].as_object().into_iter().flatten() {
+            if !name.contains("kubernetes.io/") {
+                successor["metadata"]["annotations"][&**name] = value.clone();
+            }
+        }
+        // The claim may have got a volume while the question was open.
+        for volume in client.objects(VOLUME, "")? {
+            let name = volume["metadata"]["name"].as_str().unwrap_or_default();
+            if bound_claim(&volume).as_ref() != Some(&self.key) {
+                continue;
+            }
+            if successor["spec"]["volumeName"] == name {
+                return Ok(());
+            }
+            let retain = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
+            client.patch_object(&Key::new(VOLUME, "", name), &retain)?;
+            complain!("the present volume is kept; `stead volume adopt {name}` changes back to it");
+        }
+        client.delete_object(&self.key)?;
+        for pod in pods_of(client, &self.key)?.iter().filter(|pod| pod.has_controller) {
+            client.delete_object(&pod.key)?;
+        }
+        let begin = Instant::now();
+        while client.object(&self.key)?.is_some_and(|claim| claim["metadata"]["uid"] == meta["uid"]) {
+            ensure!(begin.elapsed() < STOP_TIMEOUT, "the pods of the claim have not stopped; run this again");
+            std::thread::sleep(POLL_EVERY);
+        }
+        Ok(())
+    }
+}
