@@ -7,6 +7,7 @@
 
 pub mod checks;
 pub mod copies;
+pub mod disks;
 pub mod recoveries;
 pub mod replicas;
 pub mod sabotage;

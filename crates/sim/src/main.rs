@@ -4,6 +4,7 @@
 //! runs each seed twice and compares the results. `stead-sim servers` simulates several servers on etcd, and
 //! `stead-sim replicas` a replicated volume. `stead-sim copies` has restored objects and cloned machines, and
 //! `stead-sim transfers` moves and backups. `stead-sim promises` compares status with restores.
+//! `stead-sim disks` swaps and copies named disks.
 //! `stead-sim sabotage` shows that the checks find faults.
 //! Seeds are distributed over threads; each run is single-threaded.
 
@@ -13,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use stead_sim::{Failure, Options, run, sabotage, transfers};
 
-const HELP: &str = "usage: stead-sim [meta | servers | recoveries | replicas | copies | transfers | promises] [--seeds N] [--seed FIRST] [--jobs N] [--trace]\n       stead-sim sabotage";
+const HELP: &str = "usage: stead-sim [meta | servers | recoveries | replicas | copies | disks | transfers | promises] [--seeds N] [--seed FIRST] [--jobs N] [--trace]\n       stead-sim sabotage";
 
 /// A sabotage of transfers has to be found within so many seeds.
 const SABOTAGE_SEEDS_MAX: u64 = 400;
@@ -27,6 +28,7 @@ enum Simulation {
     Recoveries,
     Replicas,
     Copies,
+    Disks,
     Transfers,
     Promises,
 }
@@ -57,6 +59,7 @@ fn arguments() -> Result<Arguments, String> {
             "recoveries" => given.simulation = Simulation::Recoveries,
             "replicas" => given.simulation = Simulation::Replicas,
             "copies" => given.simulation = Simulation::Copies,
+            "disks" => given.simulation = Simulation::Disks,
             "transfers" => given.simulation = Simulation::Transfers,
             "promises" => given.simulation = Simulation::Promises,
             "--trace" => given.is_loud = true,
@@ -92,6 +95,10 @@ fn check(seed: u64, given: &Arguments) -> Result<Counts, String> {
             [("starts", starts), ("restores", restores)].into()
         }
         Simulation::Promises => [("promises", transfers::promises::run(seed, None, given.is_loud)?)].into(),
+        Simulation::Disks => {
+            let outcome = stead_sim::disks::run(seed, None)?;
+            [("starts", outcome.starts), ("waits", outcome.waits), ("restores", outcome.restores)].into()
+        }
         Simulation::Transfers => {
             let transfers::Outcome { moves, backups, restored_volumes, time_jumps } =
                 transfers::run(seed, None, given.is_loud)?;
