@@ -5,11 +5,11 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use stead_control::facts::list;
-use stead_control::names::{CLAIM, NODE};
+use stead_control::names::{CLAIM, NODE, VOLUME};
 use stead_io::etcd_status::MemberState;
 use stead_io::prometheus::Page;
 use stead_kinds::persistentvolume::moves::{Move, MoveSpec};
-use stead_kinds::persistentvolume::{moves, replicas};
+use stead_kinds::persistentvolume::{identity, moves, replicas};
 use stead_store::Snapshot;
 
 use super::{facts, problems};
@@ -110,6 +110,9 @@ fn volumes(page: &mut Page, snapshot: &Snapshot) {
         state.total_bytes.saturating_sub(state.copied_bytes)
     });
     of_moves("stead_volume_move_failing", "1 while a move is retried.", |state| problems::is_failing(state).into());
+    page.gauge("stead_volume_copies_in_doubt", "Volumes that have a diverged copy, or wait for a choice or a machine.");
+    let in_doubt = snapshot.list(VOLUME, "").filter(|volume| volume.meta.annotation(identity::NOTICE).is_some());
+    page.sample(&[], in_doubt.count());
     page.gauge("stead_volume_replicas_in_sync", "1 while both replicas of a replicated claim are current.");
     for claim in snapshot.list(CLAIM, "") {
         if let Some(state) = claim.meta.annotation(replicas::STATE) {

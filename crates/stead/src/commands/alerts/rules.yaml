@@ -92,6 +92,12 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "A move has failed. See `kubectl get volumemoves`."
+  - alert: SteadVolumeCopyInDoubt
+    expr: max without (instance) (stead_volume_copies_in_doubt) > 0
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: "A volume may have newer data than its claim uses. `stead status` says what to do."
   - alert: SteadReplicaBehind
     expr: max without (instance) (stead_volume_replicas_in_sync) == 0
     for: 15m

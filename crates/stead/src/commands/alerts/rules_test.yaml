@@ -239,3 +239,13 @@ tests:
     exp_alerts:
     - exp_labels: {severity: warning, instance: a, disk: data}
       exp_annotations: {summary: "The disk for data on a has less than 15 % left."}
+- interval: 1m
+  input_series:
+  - {series: stead_volume_copies_in_doubt, values: 0+0x29 1+0x29}
+  alert_rule_test:
+  - {alertname: SteadVolumeCopyInDoubt, eval_time: 34m}
+  - alertname: SteadVolumeCopyInDoubt
+    eval_time: 35m
+    exp_alerts:
+    - exp_labels: {severity: critical}
+      exp_annotations: {summary: "A volume may have newer data than its claim uses. `stead status` says what to do."}
