@@ -24,7 +24,7 @@ use super::replace_claim::{self, Occupant};
 use crate::commands::restore::MANAGER;
 use crate::{complain, tell};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(50);
 
 pub fn run(asked: &Adopt) -> Result<()> {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use stead_api::Key;
@@ -35,7 +36,13 @@ pub fn run(asked: &Dismiss) -> Result<()> {
     let has_volume = client.change_object(&Key::new(VOLUME, "", name), &json!({"apiVersion": "v1"}), dismiss)?;
     ensure!(has_volume, "{name} is an orphan, which no claim uses");
     if is_own {
-        tell!("the copy on node {node} becomes an orphan; `stead recover` restores its claim from a backup");
+        // Until then `stead recover` would find nothing to restore.
+        let begin = Instant::now();
+        while is_undecided(client, node, name)? {
+            ensure!(begin.elapsed() < adopt::TIMEOUT, "node {node} sets the copy aside when it answers");
+            std::thread::sleep(adopt::POLL_EVERY);
+        }
+        tell!("the copy on node {node} is an orphan now; `stead recover` restores its claim from a backup");
         return Ok(());
     }
     let object = client.object(&Key::new(NODE, "", node))?.context("its node is gone")?;
