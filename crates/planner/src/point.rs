@@ -127,7 +127,7 @@ impl Point {
             time: status.time()?,
             place,
             scope: application::of_backup(spec, namespace)?,
-            is_fragment: spec.ordinal.is_some(),
+            is_fragment: spec.ordinal.is_some() && status.set_spec()["replicas"] != 1,
             drill: status.drill_result,
             damage: (status.phase == Phase::Unavailable).then(|| status.message.clone().unwrap_or_default()),
             ..Point::default()
