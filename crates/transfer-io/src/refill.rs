@@ -16,7 +16,8 @@ use stead_transfer::protocol::Refill;
 pub fn require_plain_directory(volume: &Object) -> Result<()> {
     ensure!(
         stead_control::is_directory(volume) && !is_replicated(volume) && volume.meta.annotation(SHARED_FROM).is_none(),
-        "its volume is static, replicated, shared between nodes or a driver's; `stead backup --extract` gives the files"
+        "its volume is static, replicated, shared between nodes or a driver's; `stead backup --extract` gives the \
+         files, and a restore creates the claim anew if you delete it with its workload"
     );
     if let Some(why) = directory::hindrance(volume) {
         bail!("its volume {why}");

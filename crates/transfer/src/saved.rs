@@ -20,7 +20,7 @@ use crate::jobs::set_backup::member;
 use crate::manifest::{Manifest, Volume};
 use crate::protocol::SetRecord;
 
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Saved {
     pub objects: Objects,
     pub manifest: Manifest,

@@ -192,12 +192,16 @@ pub(crate) fn tell_gaps(manifest: &Manifest, paused: Duration) {
     {
         complain!("stead: {volume}");
     }
-    if !manifest.loaded_images.is_empty() {
-        let images = Vec::from_iter(manifest.loaded_images.iter().cloned()).join(", ");
-        complain!("stead: no registry and no backup has these images, so keep their files: {images}");
-    }
+    tell_images(&manifest.loaded_images);
     manifest.hook_failures.iter().for_each(|line| complain!("stead: {line}"));
     stead_node::action::long_pause(paused).iter().for_each(|text| complain!("stead: {text}"));
+}
+
+pub fn tell_images(loaded: &std::collections::BTreeSet<String>) {
+    if !loaded.is_empty() {
+        let images = Vec::from_iter(loaded.iter().cloned()).join(", ");
+        complain!("stead: no registry and no backup has these images, so keep their files: {images}");
+    }
 }
 
 fn summary(file: &Path, prepared: &Prepared) -> String {

@@ -8,13 +8,14 @@ use stead_api::Key;
 use stead_api::document::print_yaml;
 use stead_cli::flags::Protect;
 use stead_client::{Client, rights};
-use stead_control::names::{CUSTOM_RESOURCE, REPOSITORY, STATEFUL_SET};
+use stead_control::names::{CUSTOM_RESOURCE, REPLICA_SET, REPOSITORY, STATEFUL_SET};
 use stead_json::{Value, json};
 use stead_kinds::cronjob::schedule::Schedule;
 use stead_kinds::patch;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::repository::{BackupRepository, Mode, RepositorySpec, RepositoryStatus};
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus};
+use stead_planner::application::{loaded_images, objects_of};
 use stead_planner::claims::{KINDS, claims_in, part_of};
 use stead_planner::target::{SET, Target};
 use stead_safety::protection::{self, Protection};
@@ -65,6 +66,12 @@ pub fn run(asked: &Protect) -> Result<()> {
     start_first_backup(data_dir, &protection, &schedule)?;
     let times = json!(BackupSpec::of_value(&schedule)?.schedule);
     tell!("SetBackup {name} backs {set} up at {times} (UTC). `stead status` says what {set} survives.");
+    let objects = objects_of(
+        &local::read(client, &protection.target.namespace, &[&KINDS[..], &[REPLICA_SET]].concat()).unwrap_or_default(),
+        &protection.target,
+        &|_| None,
+    );
+    super::backup::tell_images(&loaded_images(objects.into_values(), &|_| false));
     if asked.to.is_none() {
         tell!(
             "These backups share the disks of the volumes. Against a lost machine, name a BackupRepository with --to."

@@ -101,7 +101,7 @@ impl Run<'_> {
             // Whoever restores this backup finds no table.
             Deed::FailDrill => {
                 self.sql(0, "alter table orders rename to hidden");
-                self.act(Deed::BackUpSet);
+                self.stead("backup sts/db -n shop").ok();
                 self.sql(0, "alter table hidden rename to orders");
                 assert!(self.stead("drill sts/db -n shop").fails().contains("does not exist"));
                 cluster.eventually("kubectl -n shop get setbackups -o json | jq -e 'all(.items[].status; .drillResult == .storedDrillResult)'");

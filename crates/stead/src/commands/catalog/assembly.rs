@@ -19,6 +19,7 @@ use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
 use stead_planner::application::objects_of;
 use stead_planner::claims::{Claims, RESTORED, Restored, key_of};
 use stead_planner::plan::{Plan, Source, claims_of, plan};
+use stead_planner::point::Form;
 use stead_planner::selection::{Objects, controller, uses_claim};
 use stead_planner::target::Target;
 use stead_transfer::saved::{Saved, is_whole, node_of, overlay, volume_key};
@@ -197,7 +198,8 @@ impl<'a> Assembly<'a> {
         }
         layers.sort_by_key(|(entry, _)| entry.point.time);
         for (entry, part) in layers {
-            self.add_layer(entry, &part, self.base.is_none_or(|base| base.point.time < entry.point.time));
+            let is_newer = self.base.is_none_or(|base| base.point.time < entry.point.time);
+            self.add_layer(entry, &part, is_newer && entry.point.form == Form::Backup);
         }
     }
 

@@ -18,6 +18,7 @@ use stead_planner::claims::{KINDS, claims_in};
 use stead_planner::point::Point;
 use stead_planner::selection::{Objects, controller};
 use stead_planner::target;
+use stead_transfer::manifest::Manifest;
 use stead_transfer::protocol::SetRecord;
 use stead_transfer::saved::Saved;
 
@@ -102,7 +103,7 @@ impl Catalog {
     fn add_snapshot(&self, objects: &Objects, key: &Key, entries: &mut Vec<Entry>) {
         let Some(mut point) = Point::of_snapshot(&objects[key]) else { return };
         let claim = format!("{}/{}", key.namespace, point.scope.name);
-        let mut saved = Saved::default();
+        let mut saved = Saved { objects: Objects::new(), manifest: Manifest::new(true, Vec::new()) };
         let size = objects[key]["status"]["restoreSize"].as_str().unwrap_or("1Gi").to_owned();
         let spec = Some(json!({"accessModes": ["ReadWriteOnce"]}));
         let copied = CopiedClaim { claim: point.scope.name.clone(), size, spec, ..CopiedClaim::default() };

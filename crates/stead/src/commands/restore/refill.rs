@@ -72,7 +72,10 @@ impl Receiver {
     pub fn find(client: Client, target: &Key) -> Result<Receiver> {
         let shown = format!("claim {}", name_of(target));
         let claim = client.object(target)?.with_context(|| format!("{shown} does not exist"))?;
-        ensure!(claim["status"]["phase"] == "Bound", "{shown} has no volume yet; it gets one with its first pod");
+        ensure!(
+            claim["status"]["phase"] == "Bound",
+            "{shown} has no volume yet; it gets one with its first pod, or if you delete it and restore its application"
+        );
         // Its pod is all that keeps it.
         ensure!(
             claim["metadata"]["deletionTimestamp"].is_null(),
