@@ -73,8 +73,7 @@ impl Inventory {
         let missing = &inventory.missing;
         ensure!(
             missing.is_empty(),
-            "{} volumes are missing: {}; mount their disk, delete their objects, or annotate their claims with {EXCLUDE_FROM_BACKUP}=true; \
-             for a lost snapshot, only deleting its SetBackup or VolumeSnapshot helps",
+            "{} volumes are missing: {}; mount their disk, delete their objects, or annotate their claims with {EXCLUDE_FROM_BACKUP}=true",
             missing.len(),
             missing[..missing.len().min(MISSING_SHOWN_MAX)].join(", ")
         );
@@ -125,6 +124,10 @@ impl Inventory {
         // The copy of a data directory can read the disks of its original, but cannot pause their pods.
         let is_foreign =
             volume.path.is_none() && path.parent().is_some_and(|disk| volumes_disk::require(disk).is_err());
+        // It says so itself, and must not keep the volumes from being backed up after the loss of a disk.
+        if object.key.kind == SNAPSHOT_CONTENT && directory::error(object).is_some() && !path.is_dir() {
+            return self.leave_out(volume, Gap::ByDesign, "the snapshot is missing on its node");
+        }
         if !path.is_dir() || is_foreign {
             self.missing.push(format!("{} ({})", path.display(), volume.of));
             let why = format!("{} is missing; is its disk mounted?", path.display());
