@@ -147,8 +147,8 @@ impl<'a> Planner<'a> {
             (_, Some(server)) => {
                 return Err(format!(
                     "this server cannot join the one at {}, which runs no etcd or knows another server of this name. \
-                     Both keep their data: `stead down` the one that you do not want, and join its \
-                     machine with another --data-dir",
+                     Both keep their data: `stead down` the one that you do not want, and run `stead join` on its \
+                     machine, which keeps its volumes",
                     server.address.ip()
                 ));
             }
