@@ -45,7 +45,6 @@ use stead_json::Value;
 use stead_kinds::persistentvolume::directory;
 use stead_kinds::persistentvolume::identity::Identity;
 use stead_planner::target::Target;
-pub use stead_planner::{definitions, selection};
 use stead_serve::recovery::timeline::NEXT_TIMELINE;
 use stead_store_disk::exported;
 

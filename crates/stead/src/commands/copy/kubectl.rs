@@ -9,9 +9,9 @@ use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
 use stead_control::facts::list;
 use stead_json::{Value, json};
+use stead_planner::selection::Objects;
 
 use super::{managers, shown, text};
-use crate::commands::restore::selection::Objects;
 
 const WITH_MANAGERS: &str = "--show-managed-fields";
 const POLL: Duration = Duration::from_millis(300);

@@ -11,6 +11,7 @@ use stead_cli::flags::CopyNamespace;
 use stead_control::facts::list;
 use stead_control::names::{CUSTOM_RESOURCE, NAMESPACE, STORAGE_CLASS};
 use stead_json::{Value, json};
+use stead_planner::selection::Objects;
 
 use super::helper::{Blueprint, Helper};
 use super::kubectl::{Access, Kubectl, Resource};
@@ -19,7 +20,6 @@ use super::plan::{Facts, Plan};
 use super::transfer::Directory;
 use super::workloads::Switch;
 use super::{INCOMPLETE, VERIFIED, annotation, lease, objects, shown, source, text, transfer, workloads};
-use crate::commands::restore::selection::Objects;
 use crate::terminal::table::Table;
 use crate::{complain, tell};
 

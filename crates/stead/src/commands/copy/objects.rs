@@ -8,13 +8,13 @@ use stead_control::facts::list;
 use stead_control::names::{CLAIM, CUSTOM_RESOURCE, POD, SERVICE_ACCOUNT};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put_list;
+use stead_planner::selection::is_built_in;
 
 use super::kubectl::{Kubectl, wait};
 use super::plan::{Facts, Plan, is_copy_of, is_default_account};
 use super::workloads::{controllers, is_workload};
 use super::{managers, shown, status, text};
 use crate::commands::restore::accounts;
-use crate::commands::restore::selection::is_built_in;
 use crate::tell;
 
 pub fn create_definitions(target: &Kubectl, facts: &Facts, plan: &Plan, timeout: u32) -> Result<()> {

@@ -14,11 +14,11 @@ use stead_control::names::{
 };
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
+use stead_planner::selection::{Objects, uses_claim};
+use stead_planner::{definitions, selection};
 
 use super::workloads::{Switch, is_helper, is_workload};
 use super::{BEFORE_STOP, COPIED_FROM, INCOMPLETE, VERIFIED, annotation, shown, status, text, workloads};
-use crate::commands::restore::selection::{Objects, uses_claim};
-use crate::commands::restore::{definitions, selection};
 
 /// Other classes name a driver or a controller of their own cluster.
 const PORTABLE: [&str; 3] = [CUSTOM_RESOURCE, CLUSTER_ROLE, "priorityclasses.scheduling.k8s.io"];

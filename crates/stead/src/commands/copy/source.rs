@@ -3,14 +3,14 @@
 use anyhow::{Result, bail, ensure};
 use stead_api::LabelSelector;
 use stead_control::names::STATEFUL_SET;
+use stead_planner::selection;
+use stead_planner::selection::Objects;
 
 use super::helper::READER;
 use super::kubectl::{Kubectl, wait};
 use super::plan::Plan;
 use super::workloads::{Switch, is_workload};
 use super::{HELPER, managers, shown, workloads};
-use crate::commands::restore::selection;
-use crate::commands::restore::selection::Objects;
 use crate::tell;
 use crate::terminal::progress;
 

@@ -4,10 +4,10 @@ use anyhow::{Context, Result};
 use stead_api::Key;
 use stead_control::names::CUSTOM_RESOURCE;
 use stead_json::{Value, json};
+use stead_planner::selection::Objects;
 
 use super::kubectl::Kubectl;
 use super::shown;
-use crate::commands::restore::selection::Objects;
 
 /// The status that a copy gets. That of Kubernetes' own kinds describes the old cluster.
 pub fn portable(source: &Objects, key: &Key) -> Option<Value> {

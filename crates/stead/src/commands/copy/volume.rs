@@ -13,13 +13,13 @@ use stead_api::Key;
 use stead_cli::flags::{ClaimFiles, Import};
 use stead_control::names::{CLAIM, STORAGE_CLASS};
 use stead_json::{Value, json};
+use stead_planner::selection::{Objects, controller, is_built_in, reason_to_leave_out, uses_claim};
 
 use super::helper::Blueprint;
 use super::kubectl::{Access, Kubectl, finish};
 use super::transfer::Directory;
 use super::workloads::Switch;
 use super::{INCOMPLETE, annotation, archive, checksum, lease, plan, shown, source, text, transfer, workloads};
-use crate::commands::restore::selection::{Objects, controller, is_built_in, reason_to_leave_out, uses_claim};
 use crate::tell;
 use crate::terminal::progress;
 

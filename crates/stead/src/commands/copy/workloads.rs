@@ -7,9 +7,9 @@ use stead_control::names::{
 };
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
+use stead_planner::selection::{Objects, controller, uses_claim};
 
 use super::{BEFORE_STOP, HELPER, annotation, text};
-use crate::commands::restore::selection::{Objects, controller, uses_claim};
 
 /// Owner references may form a circle.
 const OWNERS_MAX: usize = 16;

@@ -13,12 +13,12 @@ use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
 use stead_kinds::persistentvolume::{ENFORCE_SIZE, SHARED_FROM};
 use stead_planner::claims::RESTORED;
+use stead_planner::selection::fresh;
 use stead_transfer::saved::is_whole;
 pub use stead_transfer::saved::volume_key;
 
 use super::MANAGER;
 use super::directories::Directories;
-use super::selection::fresh;
 
 /// On a restored claim: the uid of the first claim that had its data.
 const ORIGIN: &str = "stead.local/origin";

@@ -10,9 +10,9 @@ use stead_control::facts::list;
 use stead_control::names::{CUSTOM_RESOURCE, SERVICE};
 use stead_json::Value;
 use stead_kinds::defaulting::put;
+use stead_planner::selection::is_built_in;
 
 use super::MANAGER;
-use super::selection::is_built_in;
 
 pub const CREATED: &str = "created";
 const ESTABLISHED_WAIT: Duration = Duration::from_secs(30);

@@ -14,8 +14,7 @@ use stead_control::facts::list;
 use stead_control::names::CLAIM;
 use stead_json::{Value, json};
 use stead_kinds::defaulting::{put, put_list};
-
-use super::selection::{Objects, fresh, is_built_in};
+use stead_planner::selection::{Objects, fresh, is_built_in};
 
 const AWAITS_OWNERS: &str = "stead.local/awaits-owners";
 /// Owners of owners. References may form a circle.

@@ -16,14 +16,15 @@ use stead_client::Client;
 use stead_control::names::{CLAIM, CONFIG_MAP, EVENT, NAMESPACE, SECRET, SERVICE_ACCOUNT};
 use stead_json::{Value, json};
 use stead_planner::claims::{claims_in, key_of};
+use stead_planner::definitions;
+use stead_planner::selection::{self, Objects, Selection, fresh, is_copy};
 use stead_planner::target::Target;
 
 use super::claims::{self, Source};
 use super::creation::CREATED;
 use super::directories::Directories;
 use super::owners::Owners;
-use super::selection::{self, Objects, Selection, fresh, is_copy};
-use super::{MANAGER, accounts, creation, definitions, renaming, snapshots};
+use super::{MANAGER, accounts, creation, renaming, snapshots};
 use crate::commands::backup::repository;
 use crate::commands::catalog::{Catalog, Query};
 use crate::commands::volume::copies;

@@ -11,9 +11,9 @@ use stead_control::names::{
 };
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
+use stead_planner::selection::is_schedule;
 
 use super::claims::PROVISIONED_BY;
-use super::selection::is_schedule;
 
 /// Where workloads have the spec of their pods.
 const POD_SPECS: [&str; 3] = ["/spec", "/spec/template/spec", "/spec/jobTemplate/spec/template/spec"];

@@ -13,10 +13,10 @@ use stead_host::workspace::new_uuid;
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::stead::set_backup::{BackupStatus, CopiedClaim, RetainedRecord, SetBackup};
+use stead_planner::selection::{Objects, fresh};
 
 use super::MANAGER;
 use super::directories::{Directories, Directory};
-use super::selection::{Objects, fresh};
 
 /// The VolumeSnapshotContents of a snapshot or a backup, with the names of their directories. `None` if one was not
 /// complete.
