@@ -54,8 +54,11 @@ fn of_namespace(
         let Some(role) = claims.get(&name) else { continue };
         // A claim that a scale-down has left is not among those that the set's backups copy.
         let is_left_over = role.is_spare && role.group != name;
-        let set = (role.application.kind == target::SET && !is_left_over).then_some(role.application.name.as_str());
-        let owner = set.map_or(&Value::Null, |set| &workloads[&Key::new(STATEFUL_SET, namespace, set)]);
+        let is_of_set = role.application.kind == target::SET && !is_left_over;
+        // A claim names its owner for a moment after that is gone.
+        let owner = workloads.get(&Key::new(STATEFUL_SET, namespace, &role.application.name)).filter(|_| is_of_set);
+        let set = owner.map(|_| role.application.name.as_str());
+        let owner = owner.unwrap_or(&Value::Null);
         let selector = &owner["spec"]["template"]["spec"]["nodeSelector"];
         let mut facts = Facts::of(objects, claim, volume, selector, promises.remove(&name).unwrap_or_default());
         facts.bypass = bypass(owner, fill_of(claim));

@@ -29,8 +29,8 @@ struct Run {
     world: World,
     /// By volume. A row is the millisecond at which it was written.
     rows: BTreeMap<String, Data>,
-    /// The volumes of the first replica that a scheduled backup of the set has had.
-    once_saved: BTreeSet<String>,
+    /// The creation of each claim of the first replica that a scheduled backup of the set has had.
+    once_saved: BTreeSet<jiff::Timestamp>,
     kept_promises: u64,
 }
 
@@ -232,13 +232,11 @@ impl Run {
 
     fn check_retention(&mut self) -> Checked {
         let scheduled = self.world.repository.committed.values().filter(|one| one.backup.name.starts_with("often"));
-        let saved: BTreeSet<String> =
-            scheduled.filter_map(|one| Some(one.saved.volume_of("default/data-db-0")?.name.clone())).collect();
-        if let Some(volume) = self.once_saved.difference(&saved).next() {
-            return Err(format!("Intact: the last backup of {volume} has expired"));
+        let saved = scheduled.filter_map(|one| one.point.claims.get("default/data-db-0")?.created).collect();
+        if let Some(created) = self.once_saved.difference(&saved).next() {
+            return Err(format!("Intact: the last backup of the claim of {created} has expired"));
         }
-        // A claim that went during the upload has no name of a volume there.
-        self.once_saved.extend(saved.into_iter().filter(|volume| self.rows.contains_key(volume)));
+        self.once_saved = saved;
         Ok(())
     }
 }

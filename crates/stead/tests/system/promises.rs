@@ -151,7 +151,7 @@ impl Run<'_> {
                 self.stead("up").ok();
             }
             Loss::Site => {
-                self.stead("delete").ok();
+                self.stead("delete --yes").ok();
                 self.cluster.sh(new_disk).ok();
             }
         }

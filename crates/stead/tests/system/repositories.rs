@@ -88,7 +88,8 @@ fn a_spread_set_goes_into_a_bucket_and_comes_back() {
     assert_eq!(cluster.sh("find new -type f; find data near -name '.stead-work*'").ok(), "");
     // The next backup does not build on the lost pack, and writes its data again.
     stead("backup --keep 1 --to").says("3 volumes");
-    stead("backup --verify").says("is intact: 1 backups");
+    stead("backup --verify").says("is intact: 3 backups");
+    stead("backup --list").says("last of the earlier default/data-db-");
 }
 
 #[test]
