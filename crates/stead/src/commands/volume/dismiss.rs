@@ -13,8 +13,8 @@ use stead_cli::flags::Dismiss;
 use stead_client::Client;
 use stead_control::names::{LEASE, NODE, NODE_LEASES, VOLUME, VOLUMES_DIRECTORY};
 use stead_json::{Value, json};
-use stead_kinds::persistentvolume::disks;
 use stead_kinds::persistentvolume::identity::{self, DISMISSED, HELD, Report};
+use stead_kinds::persistentvolume::{SHARED_FROM, disks};
 
 use super::adopt;
 use super::copies::{self, Kind};
@@ -35,6 +35,9 @@ pub fn run(asked: &Dismiss) -> Result<()> {
     };
     let has_volume = client.change_object(&Key::new(VOLUME, "", name), &json!({"apiVersion": "v1"}), dismiss)?;
     ensure!(has_volume, "{name} is an orphan, which no claim uses");
+    let object = client.object(&Key::new(NODE, "", node))?.context("its node is gone")?;
+    let volumes = object["metadata"]["annotations"][VOLUMES_DIRECTORY].as_str().unwrap_or_default();
+    let path = disks::path_of(Path::new(volumes), name).display().to_string();
     if is_own {
         // Until then `stead recover` would find nothing to restore.
         let begin = Instant::now();
@@ -42,15 +45,18 @@ pub fn run(asked: &Dismiss) -> Result<()> {
             ensure!(begin.elapsed() < adopt::TIMEOUT, "node {node} sets the copy aside when it answers");
             std::thread::sleep(adopt::POLL_EVERY);
         }
-        tell!("the copy on node {node} is an orphan now; `stead recover` restores its claim from a backup");
+        let volume = client.object(&Key::new(VOLUME, "", name))?.unwrap_or_default();
+        let next = if volume["metadata"]["annotations"][SHARED_FROM].is_string() {
+            format!("`stead backup --extract` gives the files of a shared volume; rename their directory to {path}")
+        } else {
+            "`stead recover` restores its claim from a backup".to_owned()
+        };
+        tell!("the copy on node {node} is an orphan now; {next}");
         return Ok(());
     }
-    let object = client.object(&Key::new(NODE, "", node))?.context("its node is gone")?;
-    let volumes = object["metadata"]["annotations"][VOLUMES_DIRECTORY].as_str().unwrap_or_default();
     tell!(
-        "the copy stays in {} on node {node}; until you remove that, `stead volume adopt {name} --node {node}` can \
-         change to it, and the volume cannot move there",
-        disks::path_of(Path::new(volumes), name).display()
+        "the copy stays in {path} on node {node}; until you remove that, `stead volume adopt {name} --node {node}` can \
+         change to it, and the volume cannot move there"
     );
     Ok(())
 }

@@ -180,7 +180,7 @@ fn decide<'a>(view: &View<'a>, volume: &Object) -> Decision<'a> {
         return Decision::Notice(format!(
             "its pods wait, because nothing shows whether the copy on the disk of node {node} is current; \
              `stead volume adopt {name} --node {node}` starts them on it, or \
-             `stead volume dismiss {name} --node {node}` sets it aside, so that `stead recover` can restore a backup"
+             `stead volume dismiss {name} --node {node}` sets it aside and says how to restore a backup"
         ));
     }
     let Some(record) = Record::of(volume) else { return Decision::Nothing };
