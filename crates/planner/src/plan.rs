@@ -71,7 +71,7 @@ impl fmt::Display for PassedOver<'_> {
         write!(f, "{} also has the {age} {point} of {:.0}, {why}", application.arguments(), point.time)?;
         match &point.damage {
             Some(damage) => write!(f, ": {damage}"),
-            None => write!(f, "; --backup {} chooses it", point.id),
+            None => write!(f, "; `stead restore {} --backup {}` takes that", application.arguments(), point.id),
         }
     }
 }

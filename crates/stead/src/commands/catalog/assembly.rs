@@ -244,6 +244,15 @@ impl<'a> Assembly<'a> {
                 || claims.iter().any(|claim| claim.namespace == key.namespace && uses_claim(pod, &claim.name));
             !(has_other_pods && key.kind == POD && controller(pod).is_some() && is_user())
         });
+        // The volumes of claims that were made anew would be read only to be deleted.
+        for key in claims.iter().filter(|key| is_whole(&layer[key])) {
+            if let Some(old) = objects.get(key).map(volume_key).filter(|old| *old != volume_key(&layer[key]))
+                && objects.get(&old).is_some_and(|volume| volume["spec"]["persistentVolumeReclaimPolicy"] == "Delete")
+            {
+                objects.remove(&old);
+                self.contents.manifest.volumes.retain(|volume| volume.name != *old.name);
+            }
+        }
         let others = objects.iter().filter(|(key, _)| key.kind == SERVICE && !layer.contains_key(key));
         let taken: Vec<&Value> = others.flat_map(|(_, service)| allocations(service)).collect();
         let collides = |key: &Key, service: &mut Value| {
