@@ -56,13 +56,12 @@ pub fn recover(data_dir: &Path, heir: &str, name: &str, saved: Option<&Identity>
     let Some(disk) = disk_of(name) else { return Ok(Remains::Nothing) };
     let disk = NamedDisk::new(data_dir, disk)?;
     disk.require()?;
-    let mut holders = record::names_in(&disk.link())?;
-    holders.retain(|node| disk.volumes_of(node).join(name).exists());
+    let mut holders = disk.holders_of(name)?;
     holders.sort_by_key(|node| node != heir);
     let mut remains = Remains::Nothing;
     for node in holders {
         if let Some(saved) = saved {
-            let copy = disk.read_identity(&node, name).filter(|copy| copy.state != State::Gone).unwrap_or_default();
+            let copy = disk.identity_of_copy(&node, name);
             let Some(arrival) = judge_survivor(arrivals::of(data_dir, name)?, &copy, saved) else {
                 disk.set_aside(name, &node, heir)?;
                 remains = Remains::SetAside;
@@ -84,6 +83,24 @@ pub fn recover(data_dir: &Path, heir: &str, name: &str, saved: Option<&Identity>
     Ok(remains)
 }
 
+/// Whether [`recover`] would leave the volume as it is on its disk.
+pub fn survives(data_dir: &Path, name: &str, saved: &Identity) -> Result<bool> {
+    let Some(disk) = disk_of(name) else { return Ok(false) };
+    let disk = NamedDisk::new(data_dir, disk)?;
+    disk.require()?;
+    let arrival = arrivals::of(data_dir, name)?;
+    Ok(disk
+        .holders_of(name)?
+        .iter()
+        .any(|node| judge_survivor(arrival, &disk.identity_of_copy(node, name), saved).is_some()))
+}
+
+/// Makes orphans of the copies of a volume, because another volume of its pod has to come from the backup.
+pub fn set_aside(data_dir: &Path, heir: &str, name: &str) -> Result<()> {
+    let disk = NamedDisk::new(data_dir, disk_of(name).unwrap_or_default())?;
+    disk.holders_of(name)?.iter().try_for_each(|node| disk.set_aside(name, node, heir))
+}
+
 /// For a reset, which has deleted this volume and brings earlier data. A named disk keeps the tokens of the deleted
 /// data, so that a restore knows the backups of that data to be older.
 pub fn give_up(data_dir: &Path, node: &str, name: &str) -> Result<()> {
@@ -99,6 +116,16 @@ pub fn give_up(data_dir: &Path, node: &str, name: &str) -> Result<()> {
 }
 
 impl NamedDisk {
+    fn holders_of(&self, name: &str) -> Result<Vec<String>> {
+        let mut nodes = record::names_in(&self.link())?;
+        nodes.retain(|node| self.volumes_of(node).join(name).exists());
+        Ok(nodes)
+    }
+
+    fn identity_of_copy(&self, node: &str, name: &str) -> Identity {
+        self.read_identity(node, name).filter(|copy| copy.state != State::Gone).unwrap_or_default()
+    }
+
     fn identity_of(&self, node: &str, name: &str) -> PathBuf {
         self.volumes_of(node).join(identity::DIRECTORY).join(name)
     }

@@ -26,7 +26,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use stead_backup_format::archive::{Archive, Contents, name_of};
+use stead_backup_format::archive::{ALL_NAMESPACES, Archive, Contents, name_of};
 use stead_backup_format::manifest;
 use stead_backup_format::manifest::Manifest;
 use stead_backup_format::staging::KEYS;
@@ -44,6 +44,7 @@ use stead_io::files;
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory;
 use stead_kinds::persistentvolume::identity::Identity;
+use stead_planner::claims::{claims_in, key_of};
 use stead_planner::target::Target;
 use stead_serve::recovery::timeline::NEXT_TIMELINE;
 use stead_store_disk::exported;
@@ -189,6 +190,8 @@ struct Unpacked<'a> {
     changes: Changes,
     /// The identity of each volume in the backup.
     identities: BTreeMap<String, Identity>,
+    /// The pod of each volume whose data the backup has.
+    groups: BTreeMap<String, String>,
 }
 
 impl Unpacked<'_> {
@@ -196,6 +199,27 @@ impl Unpacked<'_> {
         for (key, volume) in backup.objects.iter().filter(|(key, _)| key.kind == stead_control::names::VOLUME) {
             self.identities.insert(key.name.to_string(), objects::saved_identity(volume));
         }
+        for (name, claim) in claims_in(&backup.objects) {
+            let volume = claims::volume_key(&backup.objects[&key_of(&name)]).name.to_string();
+            if backup.manifest.find(&volume).is_some_and(|saved| saved.member.is_some() && saved.path.is_none()) {
+                self.groups.insert(volume, claim.group);
+            }
+        }
+    }
+
+    /// Whether a named disk still has the volume, while another one of its pod has to come from the backup.
+    fn survives_alone(&self, name: &str) -> Result<bool> {
+        let survives = |name: &str| {
+            self.identities.get(name).map_or(Ok(false), |saved| inheritance::survives(self.data_dir, name, saved))
+        };
+        if survives(name)? {
+            for (other, group) in &self.groups {
+                if self.groups.get(name) == Some(group) && !survives(other)? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// `None` if a named disk has outlived its machine and still has the volume.
@@ -206,6 +230,12 @@ impl Unpacked<'_> {
         let place = self.workspace.beside_volume(node, name)?.join(name);
         let last = std::path::absolute(workspace::volume_path(self.data_dir, node, name))?;
         self.changes.places.insert(name.into(), last.clone());
+        if self.survives_alone(name)? {
+            inheritance::set_aside(self.data_dir, node, name)?;
+            complain!(
+                "stead: {name} goes back to the backup with the other volumes of its pod; the copy on its disk is kept as an orphan"
+            );
+        }
         let saved = self.identities.get(name);
         let remains = inheritance::recover(self.data_dir, node, name, saved)?;
         if remains == Remains::SetAside {
@@ -215,7 +245,7 @@ impl Unpacked<'_> {
         } else if remains == Remains::Usable {
             if saved.is_some() {
                 complain!(
-                    "stead: {name} is still on its disk and may be newer than the backup, so it stays as it is; `stead restore --claim` replaces it"
+                    "stead: {name} is still on its disk and may be newer than the backup, so it stays as it is; `stead status` says if you have to choose"
                 );
             }
             return Ok(None);
@@ -279,6 +309,7 @@ fn unpack(
         workspace: Workspace::create(data_dir)?,
         moves: Vec::new(),
         identities: BTreeMap::new(),
+        groups: BTreeMap::new(),
         changes: Changes { is_new_machine: true, takes_over: asked.is_for_recovery, ..Changes::default() },
     };
     let record = unpacked.workspace.directory().join(RECORD);
@@ -298,7 +329,7 @@ fn unpack(
         (unpacked.fetch(&assembly, asked.machines_lost)?, Ok(()), assembly.contents)
     } else {
         fs::create_dir(&record)?;
-        let mut archive = Archive::open(&asked.file, None, Some(&record))?;
+        let mut archive = Archive::open(&asked.file, Some(ALL_NAMESPACES), Some(&record))?;
         let mut statics = StaticVolumes::of(&archive.contents.manifest, crate::terminal::out::complaint);
         unpacked.note_identities(&archive.contents);
         archive.read_volumes(|member| match manifest::node_of(member) {

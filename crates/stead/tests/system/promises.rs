@@ -15,12 +15,13 @@ const URL: &str = "s3://backups/site";
 #[derive(Clone, Copy, Debug)]
 enum Loss {
     Site,
+    AllButLog,
     DiskOfLog,
     Table,
     Namespace,
 }
 
-const LOSSES: [Loss; 4] = [Loss::Site, Loss::DiskOfLog, Loss::Table, Loss::Namespace];
+const LOSSES: [Loss; 5] = [Loss::AllButLog, Loss::Site, Loss::DiskOfLog, Loss::Table, Loss::Namespace];
 
 #[derive(Clone, Copy, Debug)]
 enum Deed {
@@ -154,12 +155,17 @@ impl Run<'_> {
                 self.stead("delete --yes").ok();
                 self.cluster.sh(new_disk).ok();
             }
+            Loss::AllButLog => {
+                for words in ["down", "disk remove ssd --keep-data", "delete --yes", "disk add ssd $PWD/ssd"] {
+                    self.stead(words).ok();
+                }
+            }
         }
     }
 
     fn lose(&mut self, loss: Loss) {
         let promise = self.promise(match loss {
-            Loss::Site => "LostSite",
+            Loss::Site | Loss::AllButLog => "LostSite",
             Loss::DiskOfLog => "LostMachine",
             Loss::Table | Loss::Namespace => "Delete",
         });
@@ -214,7 +220,7 @@ fn no_more_is_lost_than_was_promised() {
     for deed in [AwaitClusterBackup, BackUpSet, FailDrill] {
         run.act(deed);
     }
-    run.lose(Loss::Site);
+    run.lose(Loss::AllButLog);
     run.write();
     run.lose(Loss::DiskOfLog);
     let deeds = [BackUpSet, BackUpSet, BackUpNamespace, AwaitClusterBackup, FailDrill, Scale, Move, Reinstall];
