@@ -32,10 +32,8 @@ pub fn recover(dir: &Path, snapshot: Option<&Path>, approval: Approval) -> Resul
     let runtime = crate::process::new_runtime()?;
     // A snapshot always gets a new id.
     if approval == Approval::Unconfirmed && snapshot.is_none() && etcd.has_peers() {
-        let Err(error) = runtime.block_on(etcd.recover_under_new_id(note_fork)) else { return Ok(()) };
-        stead_io::logging::warn(format_args!(
-            "this recovery will stop the other servers if they still run, because etcd keeps its id: {error:#}"
-        ));
+        return runtime.block_on(etcd.recover_under_new_id(note_fork)).context(
+"this recovery could not give way to servers that still run; if they are off, run `stead recover --yes --lost none`");
     }
     runtime.block_on(etcd.recover(snapshot, note_fork))
 }
