@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Result, bail};
 use stead_cli::Command;
-use stead_cli::flags::{Image, Volumes};
+use stead_cli::flags::{Image, Repositories, Volumes};
 use stead_client::Client;
 use stead_host::rootless::{self, Session};
 use stead_io::user;
@@ -24,6 +24,9 @@ pub fn prepare(command: &Command) -> Result<()> {
         Command::Migrate(asked) => return refuse("etcd", &asked.cluster.data_dir),
         Command::Upgrade(asked) => return refuse("`stead upgrade`", &asked.cluster.data_dir),
         Command::Backup(asked) => &asked.cluster,
+        Command::Backups(asked) => &asked.cluster,
+        Command::Verify(place)
+        | Command::Repository(Repositories::Prune { place, .. } | Repositories::Forget { place, .. }) => &place.cluster,
         Command::Restore(asked) => &asked.cluster,
         Command::Checkpoint(asked) => &asked.cluster,
         Command::Reset(asked) => &asked.cluster,

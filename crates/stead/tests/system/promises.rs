@@ -114,7 +114,8 @@ impl Run<'_> {
                     .eventually(&format!("[ $(kubectl -n shop get pvc -o name | wc -l) = {} ]", 2 * self.rows.len()));
             }
             Deed::Move => {
-                self.stead("up --nodes 2").ok();
+                cluster.sh("kubectl get node node-1 || on server stead node add --data-dir data").ok();
+                cluster.eventually("kubectl get node node-1 -o yaml | grep ssd");
                 let to =
                     if cluster.value("pod db-0 -n shop", "{.spec.nodeName}") == "node-0" { "node-1" } else { "node-0" };
                 self.stead(&format!("volume move shop/data-db-0 --to {to}")).ok();
