@@ -88,7 +88,7 @@ pub fn claims_of(points: &[&Point], target: &Target) -> Claims {
         if !point.is_fragment {
             shown.extend(own.values().map(|claim| claim.application.clone()));
         }
-        // An application that this backup does not show was deleted by then. But nobody wants an emptied namespace back.
+        // An application that this backup does not show was deleted by then. Nobody wants an emptied namespace back.
         if point.scope.is_wide() && (target.is_cluster() || !own.is_empty()) {
             shown.insert(point.scope.clone());
         }

@@ -10,7 +10,8 @@ use super::{Cluster, Output, interval};
 
 #[derive(Args, Clone, Debug, Default, PartialEq)]
 pub struct Backup {
-    /// Application to back up now, such as sts/db; or the archive to write, compressed if its name ends with .gz; - is standard output
+    /// Application to back up now, such as sts/db; or the archive to write, compressed if its name ends
+    /// with .gz; - is standard output
     #[arg(value_name = "FILE", value_hint = ValueHint::FilePath, required_unless_present_any = ["to", "verify", "list", "take_over", "drill"])]
     pub file: Option<PathBuf>,
     #[command(flatten)]
