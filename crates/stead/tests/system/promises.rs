@@ -225,7 +225,7 @@ fn no_more_is_lost_than_was_promised() {
     run.write();
     run.lose(Loss::DiskOfLog);
     let deeds = [BackUpSet, BackUpSet, BackUpNamespace, AwaitClusterBackup, FailDrill, Scale, Move, Reinstall];
-    for _ in 0..setting("STEAD_LOSSES").unwrap_or(0) {
+    for _ in 0..setting("STEAD_MODEL_LOSSES").unwrap_or(0) {
         for _ in 0..=run.dice.below(3) {
             let deed = deeds[run.dice.below(deeds.len() as u64) as usize];
             run.act(deed);

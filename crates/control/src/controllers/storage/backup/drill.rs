@@ -114,9 +114,7 @@ impl<'a> Drill<'a> {
 
     /// A restore takes the newest backup also if no schedule has made it, and so does a drill on request.
     fn newest_alike(&self) -> Option<&'a Arc<Object>> {
-        if self.spec.schedule.is_none() {
-            return None;
-        }
+        self.spec.schedule.as_ref()?;
         let is_alike = |backup: &&Arc<Object>| {
             Phase::of(backup) == Phase::Ready
                 && backup.meta.annotation(MAY_COPY) == self.owner.meta.annotation(MAY_COPY)
