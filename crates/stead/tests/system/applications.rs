@@ -62,6 +62,7 @@ fn a_set_goes_back_in_time_and_forth_again() {
     finalize("null");
     cluster.eventually("kubectl -n shop get events | grep 'is being restored'");
     let said = cluster.sh(&restore).ok();
+    assert!(said.contains("So back up now:     stead backup sts/db -n shop"), "{said}");
     has(cluster, "db-0", "morning");
     cluster.stead("status").says("data that a restore has since replaced");
     cluster.stead("backups sts/db -n shop").says("what a restore has replaced");

@@ -52,6 +52,10 @@ pub fn run(asked: &Restore, target: Target) -> Result<()> {
     work.perform(client, &mut directories)?;
     let place = profile::place(client.data_dir);
     tell!("{target} has its data back, and its pods are starting; `stead status{place}` shows them.");
+    if asked.before.is_some() || asked.backup.is_some() {
+        tell!("A later restore or recovery takes the newest backup, which may have the data that you just gave up.");
+        tell!("So back up now:     stead backup {}{place}", target.arguments());
+    }
     if let Some(undo) = work.in_place.undo.as_ref().filter(|_| !work.existing.is_empty()) {
         tell!("To undo this:       stead restore {} --backup {undo}{place}", target.arguments());
         tell!(
