@@ -84,12 +84,13 @@ pub fn claims_of(points: &[&Point], target: &Target) -> Claims {
     let mut shown: BTreeSet<Target> = BTreeSet::new();
     for point in newest_first {
         let mut own = part_of(&point.claims, target);
+        let shows_target = !own.is_empty();
         own.retain(|_, claim| !shown.iter().any(|newer| newer.contains(&claim.application)));
         if !point.is_fragment {
             shown.extend(own.values().map(|claim| claim.application.clone()));
         }
         // An application that this backup does not show was deleted by then. Nobody wants an emptied namespace back.
-        if point.scope.is_wide() && (target.is_cluster() || !own.is_empty()) {
+        if point.scope.is_wide() && (target.is_cluster() || shows_target) {
             shown.insert(point.scope.clone());
         }
         for (name, claim) in own {
