@@ -10,7 +10,7 @@ use stead_kinds::stead::set_backup::BackupStatus;
 use crate::clusters::Identity;
 use crate::retention::Policy;
 
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
     pub id: String,
     pub name: String,

@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use stead_api::{Key, Object};
 use stead_kinds::stead::Phase;
+use stead_kinds::stead::drill::DrillPhase;
 use stead_kinds::stead::set_backup::SetBackup;
+use stead_planner::listing::Backup;
 
 use super::storage::change;
 use crate::facts::backup::{schedule_of, set_of};
@@ -26,6 +28,8 @@ pub struct Backups {
     of_schedule: BTreeMap<(Key, Key, BackupState), BTreeSet<Key>>,
     /// With their start, by the StatefulSet and the ordinal.
     of_replica: BTreeMap<(Key, i64), BTreeSet<(Timestamp, Key)>>,
+    /// What retention needs of each complete backup, so that a schedule decodes none of them.
+    summaries: BTreeMap<Key, Backup>,
 }
 
 impl Backups {
@@ -49,6 +53,18 @@ impl Backups {
         for schedule in schedule_of(backup) {
             change(&mut self.of_schedule, &(schedule, set.clone(), state), backup.key.clone(), is_added);
         }
+        if is_added && state == BackupState::Ready {
+            let summary = Backup {
+                id: backup.key.name.to_string(),
+                set: backup.key.name.to_string(),
+                // A further whole copy for the last drill that has passed could fill the disk.
+                drill: status.drill_result.filter(|result| *result == DrillPhase::Failed),
+                ..Backup::of_set(&backup.key.namespace, &status)
+            };
+            self.summaries.insert(backup.key.clone(), summary);
+        } else {
+            self.summaries.remove(&backup.key);
+        }
         let Some(started) = status.time().filter(|_| state == BackupState::Ready) else { return };
         for ordinal in status.volumes.iter().filter_map(|volume| volume.ordinal) {
             change(&mut self.of_replica, &(set.clone(), ordinal), (started, backup.key.clone()), is_added);
@@ -63,6 +79,10 @@ impl Backups {
     ) -> impl DoubleEndedIterator<Item = &Key> + ExactSizeIterator + use<'_> {
         let group = set_of(schedule).and_then(|set| self.of_schedule.get(&(schedule.key.clone(), set, state)));
         group.map(BTreeSet::iter).unwrap_or_default()
+    }
+
+    pub fn summary(&self, backup: &Key) -> Option<&Backup> {
+        self.summaries.get(backup)
     }
 
     /// The complete backups with volumes of a replica, newest first.

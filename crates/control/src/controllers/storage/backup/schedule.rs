@@ -9,7 +9,6 @@ use stead_apiserver::admission::MAY_COPY;
 use stead_json::json;
 use stead_kinds::cronjob::schedule::Schedule;
 use stead_kinds::stead::condition::{Condition, HEALTHY, Truth};
-use stead_kinds::stead::drill::DrillPhase;
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, SetBackup};
 use stead_kinds::stead::{KeepRules, Phase};
 use stead_planner::listing::Backup;
@@ -92,17 +91,7 @@ pub fn reconcile(view: &View, object: &Object, state: SetBackup) -> Plan {
 
 /// Those of a schedule's local backups that its retention does not keep. The oldest comes first.
 fn expired<'a>(view: &View, mut ready: Vec<&'a Key>, keep: usize) -> Vec<&'a Key> {
-    let mut backups = Vec::new();
-    for object in ready.iter().filter_map(|key| view.at(key)) {
-        let status = BackupStatus::of(object);
-        backups.push(Backup {
-            id: object.key.name.to_string(),
-            set: object.key.name.to_string(),
-            // A further whole copy for the last drill that has passed could fill the disk.
-            drill: status.drill_result.filter(|result| *result == DrillPhase::Failed),
-            ..Backup::of_set(&object.key.namespace, &status)
-        });
-    }
+    let backups: Vec<Backup> = ready.iter().filter_map(|key| view.index.backups.summary(key)).cloned().collect();
     let Some(newest) = backups.last() else { return Vec::new() };
     let verdicts = Policy::plain(Retention { last: keep, ..Retention::default() }).judge(&backups, newest);
     ready.retain(|key| verdicts.get(&*key.name).is_some_and(Vec::is_empty));
