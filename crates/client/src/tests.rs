@@ -239,6 +239,7 @@ fn an_upgrade_leaves_the_first_bytes_to_the_caller() {
 #[test]
 fn the_status_has_the_fields_that_earlier_commands_read() {
     let expected = json!({"server": "", "uptime": "", "pid": 0, "memoryMegabytes": 0, "runsDrills": false,
+        "restoresInPlace": false,
         "containersSince": {}, "backups": [], "retainedBackups": [], "paused": {}, "machines": [], "node": null,
         "servers": null, "etcd": null, "addresses": [], "notes": [], "uptimeSeconds": 0, "settings": null,
         "service": false, "trouble": null});

@@ -49,7 +49,8 @@ fn an_unreadable_object_is_left_alone_and_says_why() {
 #[test]
 fn a_corrected_backup_goes_on_from_its_phase() {
     let mut world = World::of("sts db");
-    let key = add(&mut world, SET_BACKUP, "b", json!({}), json!({"phase": "Failed", "message": "no room"}));
+    let key =
+        add(&mut world, SET_BACKUP, "b", json!({"statefulSet": 5}), json!({"phase": "Failed", "message": "no room"}));
     let status = only_status(&mut world, &CONTROLLER, &key);
     add(&mut world, SET_BACKUP, "b", json!({"statefulSet": "db"}), status);
     let status = only_status(&mut world, &CONTROLLER, &key);

@@ -101,8 +101,8 @@ fn a_drill_waits_for_its_time_unless_it_is_requested() {
 }
 
 #[test]
-fn only_a_new_schedule_drills_a_backup_that_was_taken_by_hand() {
-    for (last_success, phase) in [(None, "Restoring"), (Some("1970-01-01T00:00:00Z"), "Failed")] {
+fn a_requested_drill_takes_a_backup_that_was_taken_by_hand() {
+    for last_success in [None, Some("1970-01-01T00:00:00Z")] {
         let mut world = world("");
         let first = json!({"metadata": {"name": "first", "namespace": "default", "uid": "f"},
             "spec": {"statefulSet": "db"}, "status": saved(json!({}))});
@@ -110,7 +110,7 @@ fn only_a_new_schedule_drills_a_backup_that_was_taken_by_hand() {
         let schedule = json!({"metadata": {"annotations": {DRILL_REQUEST: "1"}}, "spec": {"schedule": "@daily"},
             "status": {"phase": null, "lastSuccessfulTime": last_success}});
         change(&mut world, &key(), schedule);
-        assert_eq!(step(&mut world)["drill"]["phase"], phase);
+        assert_eq!(step(&mut world)["drill"]["phase"], "Restoring");
     }
 }
 
