@@ -124,6 +124,16 @@ fn the_steps_lead_to_a_proven_backup() {
 }
 
 #[test]
+fn a_failed_drill_of_an_earlier_release_lowers_the_answer() {
+    let world = &mut world();
+    change(world, REPOSITORY, "own", json!({"spec": {"url": "s3://b"}}));
+    back_up(world, "first", 100, Some("own"));
+    let failed = json!({"drillError": "no", "drill": {"phase": "Failed", "backup": "first"}});
+    change(world, SET_BACKUP, "first", json!({"status": failed}));
+    assert_eq!(outcomes(world)[2..], [Depends; 3]);
+}
+
+#[test]
 fn known_trouble_lowers_the_answer() {
     let world = &mut world();
     let annotate = |world: &mut World, name: &str, value: Value| {
