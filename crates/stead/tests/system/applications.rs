@@ -77,6 +77,11 @@ fn a_set_goes_back_in_time_and_forth_again() {
     cluster.kubectl("delete namespace shop").ok();
     cluster.stead("restore ns/shop --yes").says("secrets/password, which no backup has");
     has(cluster, "db-0", "noon");
+
+    cluster.kubectl("-n shop scale sts db --replicas 2").ok();
+    write(cluster, "db-1", "night");
+    cluster.stead("restore sts/db -n shop --yes").says("has its data back, EXCEPT for shop/data-db-1");
+    has(cluster, "db-1", "night");
 }
 
 #[test]

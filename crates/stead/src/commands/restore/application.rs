@@ -3,7 +3,7 @@
 //! Claims that exist get their data in place (`in_place.rs`), and what is missing is created (`part.rs`). Other objects
 //! stay as they are, except that a custom resource gets the status that belongs to the data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -51,7 +51,9 @@ pub fn run(asked: &Restore, target: Target) -> Result<()> {
     ensure!(work.steps == shown.steps, "the plan has changed meanwhile, so nothing was changed; run this again");
     work.perform(client, &mut directories)?;
     let place = profile::place(client.data_dir);
-    tell!("{target} has its data back, and its pods are starting; `stead status{place}` shows them.");
+    let left_out = Vec::from_iter(work.claims_left_out()).join(", ");
+    let exception = if left_out.is_empty() { String::new() } else { format!(", EXCEPT for {left_out}") };
+    tell!("{target} has its data back{exception}, and its pods are starting; `stead status{place}` shows them.");
     if asked.before.is_some() || asked.backup.is_some() {
         tell!("A later restore or recovery takes the newest backup, which may have the data that you just gave up.");
         tell!("So back up now:     stead backup {}{place}", target.arguments());
@@ -80,7 +82,6 @@ fn command(asked: &Restore, query: &Query, id: &str) -> String {
 }
 
 struct Work<'a> {
-    /// Its objects are those that are missing, and the owners of those.
     assembly: Assembly<'a>,
     /// The claims that get their data in place.
     existing: BTreeMap<String, &'a Entry>,
@@ -161,6 +162,13 @@ impl<'a> Work<'a> {
         Ok(())
     }
 
+    /// The claims that the target has or had, and that get no data.
+    fn claims_left_out(&self) -> BTreeSet<String> {
+        let Assembly { catalog, plan, .. } = &self.assembly;
+        let live = part_of(&catalog.live, &catalog.query.target).into_keys();
+        live.filter(|claim| !plan.sources.contains_key(claim)).chain(plan.lost.iter().cloned()).collect()
+    }
+
     fn list_steps(&mut self) {
         let Assembly { catalog, plan, contents, .. } = &self.assembly;
         for (claim, source) in &plan.sources {
@@ -180,12 +188,12 @@ impl<'a> Work<'a> {
         if !others.is_empty() {
             self.steps.push(format!("create {}", others.join(", ")));
         }
-        for claim in part_of(&catalog.live, &catalog.query.target).keys().filter(|one| !plan.sources.contains_key(*one))
-        {
-            self.remarks.push(format!("claim {claim} is in no such backup, and keeps today's data"));
-        }
-        for claim in plan.lost.iter().filter(|claim| !catalog.live.contains_key(*claim)) {
-            self.remarks.push(format!("no backup has the data of claim {claim}"));
+        for claim in self.claims_left_out() {
+            if catalog.live.contains_key(&claim) {
+                self.remarks.push(format!("claim {claim} is in no such backup, and keeps today's data"));
+            } else {
+                self.remarks.push(format!("no backup has the data of claim {claim}"));
+            }
         }
         let own = catalog.query.own.clone().unwrap_or_default();
         if ![&own.id, &String::new()].into_iter().chain(&own.ancestors).any(|id| *id == catalog.cluster.id) {
