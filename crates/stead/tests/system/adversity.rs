@@ -137,6 +137,8 @@ fn a_machine_that_cannot_stack_images_is_told_so_in_one_line() {
         // The control plane alone does not need it.
         cluster.start("--no-node").says("stead is up: ");
         cluster.stead("down").ok();
+        // Otherwise the next start would ask for this disk.
+        cluster.stead("delete").ok();
     }
     cluster.sh("umount upper").ok();
     // Root without its powers, as in a container.
