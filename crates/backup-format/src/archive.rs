@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::{Key, Object};
@@ -35,8 +34,6 @@ pub struct Contents {
     pub object_count: usize,
     /// The old name of the chosen namespace, if its objects have got another.
     pub renamed_from: Option<String>,
-    /// When the backup was taken. Of an archive it is known only if the objects are unpacked.
-    pub time: Option<SystemTime>,
 }
 
 impl Contents {
@@ -166,12 +163,7 @@ impl Archive {
             return Ok(());
         }
         let text: Box<dyn Read> = match &self.rest {
-            Some((path, _)) => {
-                let file = File::open(path.join(name))?;
-                // A download changes the time of the archive, but not that of its members.
-                self.contents.time = Some(file.metadata()?.modified()?);
-                Box::new(file)
-            }
+            Some((path, _)) => Box::new(File::open(path.join(name))?),
             None => Box::new(&mut self.reader),
         };
         self.contents.read_objects(text, self.namespace.as_deref())

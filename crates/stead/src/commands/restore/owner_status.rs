@@ -35,7 +35,7 @@ pub fn find(
             let Some(now) = client.object_like(&key, &saved)? else { continue };
             let kept = Value::from_iter(["apiVersion", "status"].map(|field| (field, now[field].clone())));
             today.entry(claim.clone()).or_default()[format!("{}/{}", key.kind, key.name).as_str()] = kept;
-            if !stead_planner::selection::is_built_in(&now) && all.iter().all(|known| known.key != key) {
+            if all.iter().all(|known| known.key != key) {
                 all.push(OwnerStatus { owner: Target::of(&now), key, saved });
             }
         }
