@@ -24,6 +24,13 @@ fn add_disk(cluster: &Cluster, machine: &str, size: &str) {
     cluster.sh(&format!("stead disk add ssd mnt-{machine} --data-dir {machine}")).says(&format!("offers {size}i"));
 }
 
+/// A volume that outlives its machine is used only if its pod has no other that has to come from the backup.
+fn database_with_one_claim(cluster: &Cluster) -> Value {
+    let mut set = database(cluster);
+    set["spec"]["volumeClaimTemplates"].as_array_mut().unwrap().pop();
+    set
+}
+
 /// One pod with its data on the named disk, and a second claim beside the other volumes.
 fn database(cluster: &Cluster) -> Value {
     cluster.apply(CLASS);
@@ -53,7 +60,7 @@ fn every_copy_of_a_volume_stays_on_its_disk() {
     let cluster = &sets::cluster("named-disk", 2);
     let _mounted = Mounted(cluster);
     add_disk(cluster, "data", "3G");
-    sets::roll_out(cluster, &database(cluster));
+    sets::roll_out(cluster, &database_with_one_claim(cluster));
     let written = &fill(cluster, "db-0", 1);
     cluster.sh("ls $(kubectl get pv -o jsonpath='{..hostPath.path}' | grep -o '[^ ]*-on-ssd')").says("owners");
     cluster.sh("stead checkpoint then --data-dir data && stead backup --volumes all.tar --data-dir data").ok();
@@ -240,7 +247,7 @@ fn a_surviving_disk_keeps_the_writes_after_a_reset() {
     let cluster = &sets::cluster("disk-reset", 1);
     let _mounted = Mounted(cluster);
     add_disk(cluster, "data", "3G");
-    sets::roll_out(cluster, &database(cluster));
+    sets::roll_out(cluster, &database_with_one_claim(cluster));
     has_generation(cluster, 1);
     for command in ["checkpoint then", "reset then", "backup objects.tar", "backup --volumes all.tar", "reset then"] {
         cluster.stead(command).ok();
