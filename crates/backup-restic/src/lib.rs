@@ -26,6 +26,7 @@ mod open;
 mod parallel;
 mod prune;
 mod restore;
+mod restores;
 mod save;
 mod tasks;
 #[cfg(test)]

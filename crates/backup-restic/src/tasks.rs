@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use stead_file_tree::room::Room;
 use stead_io::channel::Meter;
 use stead_kinds::stead::drill::DrillPhase;
+use stead_planner::history::Notes;
 
 use crate::access::{Access, Key, Mode};
 use crate::audit::Audit;
@@ -19,7 +20,7 @@ use crate::failure::{Failure, Kind};
 use crate::index::{Index, State};
 use crate::lock::{self, Lock, Sharing};
 use crate::open::Opened;
-use crate::{Backup, check, commit, drills, prune, restore};
+use crate::{Backup, check, commit, drills, prune, restore, restores};
 
 /// How long a task waits for a lock, unless it names its own time.
 pub const LOCK_WAIT: Duration = Duration::from_secs(6 * 3600);
@@ -70,6 +71,10 @@ pub enum Task {
         backup: String,
         result: DrillPhase,
     },
+    /// Does nothing with read-only access.
+    NoteRestores(Notes),
+    /// Gives the [`Notes`].
+    ReadRestores,
     /// Removes backups and unused data. It waits this long for the locks of others.
     Prune {
         forgotten: Vec<String>,
@@ -132,6 +137,9 @@ fn perform_in(opened: &Opened, access: &Access, task: Task) -> Result<Value> {
             let _lock = lock_to_write()?;
             drills::note(opened, backup, result)?;
         }
+        Task::NoteRestores(_) if access.mode == Mode::ReadOnly => {}
+        Task::NoteRestores(notes) => restores::note(opened, &notes)?,
+        Task::ReadRestores => return Ok(json!(restores::read(opened)?)),
         Task::Restore { backup, members } => {
             let _lock = lock_to_read()?;
             let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();

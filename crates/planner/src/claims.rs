@@ -1,7 +1,6 @@
 //! Finds the application of each claim, and the claims that have to come from one moment.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use jiff::Timestamp;
 use stead_api::{Key, KindName};
@@ -9,14 +8,13 @@ use stead_json::Value;
 use stead_kinds::names::{CLAIM, CRON_JOB, DAEMON_SET, DEPLOYMENT, POD, STATEFUL_SET};
 use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
 
+use crate::history::History;
 use crate::list;
 use crate::selection::{Objects, controller, is_built_in};
 use crate::target::Target;
 
 /// What [`claims_in`] has to see. Other objects only add the owners of owners.
 pub const KINDS: [KindName; 6] = [CLAIM, STATEFUL_SET, DEPLOYMENT, DAEMON_SET, CRON_JOB, POD];
-/// On a claim: its last [`Restored`].
-pub const RESTORED: &str = "stead.local/restored-data";
 /// References may form a circle.
 const OWNERS_MAX: usize = 8;
 
@@ -34,33 +32,13 @@ pub struct Claim {
     /// Whether the application is whole without it: a scale-down has left it, or it is read-only or excluded.
     pub is_spare: bool,
     pub created: Option<Timestamp>,
-    pub restored: Option<Restored>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Restored {
-    /// The time of the data that the claim has got.
-    pub to: Timestamp,
-    pub at: Timestamp,
-}
-
-impl Restored {
-    fn parse(text: &str) -> Option<Restored> {
-        let (to, at) = text.split_once(" at ")?;
-        Some(Restored { to: to.parse().ok()?, at: at.parse().ok()? })
-    }
-}
-
-impl fmt::Display for Restored {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at {}", self.to, self.at)
-    }
+    pub history: History,
 }
 
 impl Claim {
     /// Whether data of this time is its own, and not that of an earlier claim with its name.
     pub fn existed_at(&self, time: Timestamp) -> bool {
-        self.created <= Some(time) || self.restored.is_some_and(|restored| restored.to.as_second() <= time.as_second())
+        self.created <= Some(time) || self.history.origin().is_some_and(|origin| origin.as_second() <= time.as_second())
     }
 
     pub fn is_part_of(&self, name: &str, target: &Target) -> bool {
@@ -196,7 +174,7 @@ impl Search<'_> {
             group: if is_excluded { name.clone() } else { group.unwrap_or_else(|| name.clone()) },
             is_spare: is_spare || is_excluded,
             created: meta["creationTimestamp"].as_str().and_then(|text| text.parse().ok()),
-            restored: meta["annotations"][RESTORED].as_str().and_then(Restored::parse),
+            history: History::of(claim),
         };
         self.found.insert(name, claim);
     }

@@ -5,6 +5,7 @@ pub mod claims;
 pub mod clusters;
 pub mod copies;
 pub mod definitions;
+pub mod history;
 pub mod listing;
 pub mod plan;
 pub mod point;

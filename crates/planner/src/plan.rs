@@ -1,8 +1,8 @@
 //! Chooses the restore point of each claim. Restores, recoveries and `stead status` all ask [`plan`].
 //!
 //! Guarantees: the claims of a pod come from one point. Among the points that have most of them, the choice is, in this
-//! order: one whose drill has not failed; if the whole application is restored, one that lacks none of its replicas;
-//! the newest. Each newer point that is passed over is named.
+//! order: one whose drill has not failed; one whose data no restore has given up; if the whole application is restored,
+//! one that lacks none of its replicas; the newest. Each newer point that is passed over is named.
 
 #[cfg(test)]
 mod tests;
@@ -158,6 +158,7 @@ struct Flaws {
     is_damaged: bool,
     lacking_of_pod: usize,
     has_failed_drill: bool,
+    is_given_up: bool,
     lacks_replicas: bool,
 }
 
@@ -167,6 +168,7 @@ impl Flaws {
             is_damaged: point.damage.is_some(),
             lacking_of_pod: group.iter().filter(|member| !member.is_in(point)).count(),
             has_failed_drill: point.has_failed_drill(),
+            is_given_up: group.iter().any(|member| member.claim.history.gives_up(point.time)),
             lacks_replicas: together.iter().any(|member| point.lacks(member.name)),
         }
     }
@@ -176,6 +178,8 @@ impl Flaws {
             Some(Doubt::Damaged)
         } else if self.has_failed_drill {
             Some(Doubt::FailedDrill)
+        } else if self.is_given_up {
+            Some(Doubt::Undone)
         } else {
             (self.lacking_of_pod > 0).then_some(Doubt::LacksClaimOfPod)
         }
@@ -193,7 +197,8 @@ impl<'a> Plan<'a> {
         let chosen = usable.min_by_key(|point| flaws(point));
         for member in group {
             if let Some(point) = chosen.filter(|point| member.is_in(point)) {
-                let doubt = flaws(point).worst().or(own_doubt(member, point));
+                let is_partial = point.held[member.name] == Extent::Partial;
+                let doubt = flaws(point).worst().or(is_partial.then_some(Doubt::Partial));
                 self.sources.insert(member.name.into(), Source { point, doubt });
             } else if member.is_wanted {
                 self.lost.insert(member.name.into());
@@ -204,7 +209,10 @@ impl<'a> Plan<'a> {
         for point in points.iter().filter(|point| is_own(point) && is_newer(point)) {
             self.pass_over(point, application, flaws(point).worst().unwrap_or(Doubt::LacksReplicas));
         }
-        if let Some(point) = points.iter().find(|point| !is_own(point)) {
+        // A claim that has got the data of its predecessor goes on with that.
+        let is_heir =
+            wanted().any(|member| member.claim.history.origin().is_some_and(|to| Some(to) < member.claim.created));
+        if let Some(point) = points.iter().find(|point| !is_own(point)).filter(|_| !is_heir || chosen.is_none()) {
             self.pass_over(point, application, Doubt::OfEarlierClaim);
         }
     }
@@ -215,11 +223,4 @@ impl<'a> Plan<'a> {
             self.passed_over.push(PassedOver { point, application: application.clone(), why });
         }
     }
-}
-
-fn own_doubt(member: &Member, point: &Point) -> Option<Doubt> {
-    if member.claim.restored.is_some_and(|restored| restored.to < point.time && point.time < restored.at) {
-        return Some(Doubt::Undone);
-    }
-    (point.held[member.name] == Extent::Partial).then_some(Doubt::Partial)
 }

@@ -6,7 +6,7 @@ use std::fmt;
 use jiff::Timestamp;
 use stead_json::Value;
 use stead_kinds::stead::Phase;
-use stead_kinds::stead::drill::DrillPhase;
+use stead_kinds::stead::drill::{DrillPhase, DrillStatus};
 use stead_kinds::stead::set_backup::SetBackup;
 
 use crate::application;
@@ -166,6 +166,14 @@ impl Point {
             is_fragment: true,
             ..Point::default()
         })
+    }
+
+    /// Earlier releases record a failed drill only on the schedule or the backup that asked for it.
+    pub fn add_failure_in(&mut self, namespace: &str, drill: &DrillStatus) {
+        let is_tried = self.scope.namespace == namespace && drill.backup.as_ref() == Some(&self.name);
+        if drill.phase == Some(DrillPhase::Failed) && is_tried {
+            self.drill.get_or_insert(DrillPhase::Failed);
+        }
     }
 
     pub fn has_failed_drill(&self) -> bool {

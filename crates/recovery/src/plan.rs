@@ -91,7 +91,11 @@ impl<'a> Planner<'a> {
                 // An interrupted run may have deleted it, or the objects are not known yet.
                 None if self.found.volumes.iter().any(|volume| volume.node == *name) => {}
                 None if self.found.machines.is_empty() => {}
-                None => return Err(format!("--lost names {name}, which is no node, or is given up already")),
+                None => {
+                    return Err(format!(
+                        "--lost names {name}, which is no node, or is given up already; `stead token create --print-join-command` lets a new machine join"
+                    ));
+                }
             }
         }
         if let Some(onto) = &self.wishes.onto

@@ -8,7 +8,6 @@ use stead_control::facts::volume::volume_name;
 use stead_control::names::{CLAIM, REPOSITORY, SET_BACKUP, SNAPSHOT, VOLUME};
 use stead_kinds::persistentvolume::directory::LAST_BACKUP;
 use stead_kinds::persistentvolume::exclusions::Exclusions;
-use stead_kinds::stead::drill::DrillPhase;
 use stead_kinds::stead::repository::BackupRepository;
 use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
 use stead_planner::claims::name_of;
@@ -20,14 +19,9 @@ use crate::buckets::Places;
 pub fn in_namespace(objects: &Snapshot, namespace: &str, places: &Places) -> Vec<Point> {
     let backups = objects.list(SET_BACKUP, namespace).filter(|one| !one.meta.is_deleting());
     let mut points: Vec<Point> = backups.filter_map(|backup| of_set(backup, places)).collect();
-    // Earlier releases record a failed drill only on the schedule or the backup that asked for it.
     for owner in objects.list(SET_BACKUP, namespace) {
         let drill = BackupStatus::of(owner).drill;
-        if drill.phase == Some(DrillPhase::Failed)
-            && let Some(point) = points.iter_mut().find(|point| drill.backup.as_ref() == Some(&point.name))
-        {
-            point.drill.get_or_insert(DrillPhase::Failed);
-        }
+        points.iter_mut().for_each(|point| point.add_failure_in(namespace, &drill));
     }
     for snapshot in objects.list(SNAPSHOT, namespace).filter_map(|one| Point::of_snapshot(&one.value())) {
         match points.iter_mut().find(|known| known.form != Form::Backup && known.id == snapshot.id) {

@@ -12,6 +12,7 @@ use stead_kinds::stead::Phase;
 use stead_kinds::stead::condition::HEALTHY;
 use stead_kinds::stead::repository::{Mode, RepositorySpec};
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, SetBackup};
+use stead_planner::plan::Doubt;
 use stead_planner::point::Place;
 use stead_planner::target::{self, Target};
 use stead_store::Snapshot;
@@ -231,7 +232,8 @@ fn follow_up(set: &Subject, schedule: &Object, backups: &[&Object]) -> Option<St
         return None;
     }
     let hazard = if spec.repository.is_some() { Hazard::LostSite } else { Hazard::Delete };
-    if !has_copy_against(set, hazard) && spec.ordinal.is_none() {
+    let is_given_up = set.verdicts.iter().any(|verdict| verdict.why.ends_with(&Doubt::Undone.to_string()));
+    if (is_given_up || !has_copy_against(set, hazard)) && spec.ordinal.is_none() {
         return Some(Step {
             verb: "Back up".into(),
             subject: set.name.clone(),

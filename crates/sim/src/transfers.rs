@@ -58,6 +58,8 @@ pub enum Sabotage {
     EachClaimAlone,
     /// A restore does not read the results of drills.
     IgnoreDrills,
+    /// A restore does not read which backups an earlier one has given up.
+    IgnoreRestores,
     /// Retention cannot tell a claim from its successor.
     ForgetClaims,
 }

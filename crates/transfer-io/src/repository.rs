@@ -64,6 +64,7 @@ pub(crate) fn perform(server: &dyn Server, access: &Access, task: job::Task, wat
             return run(access, &Task::Check { part, parts }, watcher).map(Answer::Checked);
         }
         job::Task::AwaitPruning => Task::AwaitPruning,
+        job::Task::NoteRestores(notes) => Task::NoteRestores(notes),
         job::Task::NoteDrill { backup, result } => Task::NoteDrill { backup, result },
         job::Task::TryLock => Task::TryLock,
         job::Task::Prune { forgotten } => Task::Prune { forgotten, patience: PRUNE_LOCK_TIMEOUT },

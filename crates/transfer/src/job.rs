@@ -85,6 +85,7 @@ pub enum Task {
         backup: String,
         result: DrillPhase,
     },
+    NoteRestores(stead_planner::history::Notes),
     /// Removes these backups and unused data.
     Prune {
         forgotten: Vec<String>,

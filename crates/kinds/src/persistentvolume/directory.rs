@@ -33,7 +33,10 @@ pub const LAST_BACKUP: &str = "stead.local/last-backup";
 /// `stead restore` is replacing the files of this volume and others, so it gets no pod and is in no backup. The value
 /// is the name under which the old files are kept.
 pub const RESTORING: &str = "stead.local/restoring";
-pub const BEING_RESTORED: &str = "is being restored; if `stead restore` was interrupted, run it again";
+/// Beside [`RESTORING`]: the command that finishes the restore.
+pub const RESTORE_COMMAND: &str = "stead.local/restore-command";
+pub const BEING_RESTORED: &str =
+    "is being restored; if `stead restore` was interrupted, `stead status` has its command";
 
 pub fn is_being_restored(volume: &Object) -> bool {
     volume.meta.annotation(RESTORING).is_some()

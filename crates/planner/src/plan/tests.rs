@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use stead_kinds::stead::drill::DrillPhase;
 
 use super::*;
-use crate::claims::Restored;
+use crate::history::{History, Restore};
 
 const ALL: &str = "data-0 wal-0 data-1 wal-1";
 
@@ -73,9 +73,11 @@ fn an_earlier_claim_of_the_name_counts_only_if_it_was_restored() {
     let mut one = claims("db", "data-0");
     one.get_mut("data-0").unwrap().created = Some(at(5));
     assert_eq!(outline(&points, &one, ALL), "data-0:lost 2:OfEarlierClaim");
-    one.get_mut("data-0").unwrap().restored = Some(Restored { to: at(1), at: at(5) });
+    one.get_mut("data-0").unwrap().history = History::default().with(Restore { to: at(1), at: at(5), left: None });
     assert_eq!(outline(&points[..1], &one, ALL), "data-0@1");
-    assert_eq!(outline(&points, &one, ALL), "data-0@2(Undone)");
+    assert_eq!(outline(&points, &one, ALL), "data-0@1 2:Undone");
+    assert_eq!(outline(&points[1..], &one, ALL), "data-0@2(Undone)");
+    assert_eq!(outline(&[point(0, ALL), point(1, ALL)], &one, ALL), "data-0@1");
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! What status promises is what a restore delivers (Promised).
 //!
 //! A database with two claims in each pod has schedules of both kinds. Its user scales it, reinstalls it, moves its
-//! volumes and has drills fail. Every few seconds the check reads the promises from the objects, plans each loss from
-//! the repository alone as the commands do, and counts the rows that the plan would bring back.
+//! volumes, takes it back in time and has drills fail. Every few seconds the check reads the promises from the objects,
+//! plans each loss from the repository alone as the commands do, and counts the rows that the plan would bring back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +10,7 @@ use stead_api::{PatchType, Verb};
 use stead_control::names::{POD, STATEFUL_SET};
 use stead_json::{Value, json};
 use stead_planner::claims::{Claims, KINDS, claims_in, key_of};
+use stead_planner::history::{Histories, History, RESTORED, Restore};
 use stead_planner::plan::{Plan, claims_of, plan};
 use stead_planner::point::Point;
 use stead_planner::target::Target;
@@ -31,6 +32,8 @@ struct Run {
     rows: BTreeMap<String, Data>,
     /// The creation of each claim of the first replica that a scheduled backup of the set has had.
     once_saved: BTreeSet<jiff::Timestamp>,
+    /// The rows of the first replica that a restore has taken back.
+    given_up: BTreeSet<u64>,
     kept_promises: u64,
 }
 
@@ -40,7 +43,8 @@ struct Run {
 /// The rule that was broken, and how.
 pub fn run(seed: u64, sabotage: Option<Sabotage>, is_loud: bool) -> Result<u64, String> {
     let world = World::new(seed, sabotage, is_loud)?;
-    let mut run = Run { world, rows: BTreeMap::new(), once_saved: BTreeSet::new(), kept_promises: 0 };
+    let mut run =
+        Run { world, rows: BTreeMap::new(), once_saved: BTreeSet::new(), given_up: BTreeSet::new(), kept_promises: 0 };
     run.create_schedules();
     for second in 0..SECONDS {
         run.pass(second).map_err(|violation| format!("seed {seed}, second {second}: {violation}"))?;
@@ -114,8 +118,42 @@ impl Run {
                 backup["ordinal"] = json!(0);
                 world.create(BACKUPS, "SetBackup", name, backup)
             }
+            11..15 => self.restore_oldest().is_some(),
             _ => false,
         };
+    }
+
+    fn identity(&self) -> stead_planner::clusters::Identity {
+        let namespace = self.world.objects().get(&stead_control::facts::cluster::key()).map(|one| one.value());
+        stead_transfer::repository::identity::of(&namespace.unwrap_or_default())
+    }
+
+    /// What `stead restore` does to the first replica, at a moment when nothing copies its volumes.
+    fn restore_oldest(&mut self) -> Option<()> {
+        let objects = self.world.objects();
+        let names = ["default/data-db-0", "default/wal-db-0"];
+        let live = claims_in(&stead_planner::application::in_namespace(&objects, "default", KINDS));
+        let claim = live.get(names[0]).filter(|_| self.world.runner.jobs.is_empty())?;
+        let mut points = self.points();
+        points.retain(|point| names.iter().all(|name| point.held.contains_key(*name)) && claim.existed_at(point.time));
+        let oldest =
+            points.iter().filter(|point| !claim.history.gives_up(point.time)).min_by_key(|point| point.time)?;
+        let chosen = plan(&[oldest], &live, &|name| names.contains(&name));
+        let history: History = claim.history.clone().with(Restore { to: oldest.time, at: self.world.now, left: None });
+        for name in names {
+            let data = self.restored(&chosen, name)?.clone();
+            let volume = self.volume_of(name);
+            for machine in &mut self.world.machines {
+                machine.disk().directories.entry(volume.clone()).and_modify(|own| own.clone_from(&data));
+            }
+            self.given_up.extend(self.rows.insert(volume, data.clone()).into_iter().flatten().skip(data.len()));
+            let path = format!("/api/v1/namespaces/default/persistentvolumeclaims/{}", key_of(name).name);
+            let patch = json!({"metadata": {"annotations": {RESTORED: history.to_string()}}});
+            assert!(self.world.administer(Verb::Patch(PatchType::Merge), &path, patch));
+            let cluster = self.identity().id;
+            self.world.repository.restores.extend(history.clone().notes(&cluster, name));
+        }
+        Some(())
     }
 
     fn pass(&mut self, second: usize) -> Checked {
@@ -174,7 +212,15 @@ impl Run {
         let node_of = |claim: &str| {
             stead_node::node_of_directory(objects.get(&volume_key(&objects.get(&key_of(claim))?.value()))?)
         };
-        let of_target = |target: Target| plan(points, &claims_of(points, &target), &|_| true);
+        let ignores_restores = self.world.sabotage == Some(Sabotage::IgnoreRestores);
+        let histories = Histories::of(&self.world.repository.restores, &self.identity());
+        let of_target = |target: Target| {
+            let mut claims = claims_of(points, &target);
+            if !ignores_restores {
+                histories.add_to(&mut claims);
+            }
+            plan(points, &claims, &|_| true)
+        };
         for claim in stead_safety::assess(&objects, "default", &|_| None).into_iter().flat_map(|subject| subject.claims)
         {
             let name = &format!("default/{}", claim.name);
@@ -212,6 +258,9 @@ impl Run {
         if !restored.starts_with(&written[..due]) {
             return Err(format!("gets {} rows, and not its first {due}", restored.len()));
         }
+        if claim.ends_with("-0") && restored.iter().any(|row| self.given_up.contains(row)) {
+            return Err("gets rows that were given up".into());
+        }
         let backup = chosen.sources.get(claim).map(|source| &self.world.repository.committed[&source.point.id].backup);
         match backup.filter(|backup| Point::of_listing(backup).has_failed_drill()) {
             Some(backup) => Err(format!("comes from {}, which has failed its drill", backup.name)),
@@ -245,7 +294,8 @@ impl Run {
 mod tests {
     use super::*;
 
-    const SABOTAGES: [(Sabotage, &str); 4] = [
+    const SABOTAGES: [(Sabotage, &str); 5] = [
+        (Sabotage::IgnoreRestores, "were given up"),
         (Sabotage::OnlyClusterBackups, "Promised"),
         (Sabotage::EachClaimAlone, "OneMoment"),
         (Sabotage::IgnoreDrills, "has failed its drill"),

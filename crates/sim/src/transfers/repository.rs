@@ -21,6 +21,7 @@ pub struct Repository {
     /// The members of each backup by its id, also of those without a record.
     parts: BTreeMap<String, BTreeMap<String, Data>>,
     pub committed: BTreeMap<String, Committed>,
+    pub restores: stead_planner::history::Notes,
 }
 
 pub struct Committed {
@@ -63,7 +64,7 @@ impl World {
 
     pub(super) fn in_repository(&mut self, access: &Access, task: &Task) -> Result<Answer> {
         self.reach_bucket()?;
-        let Repository { parts, committed } = &mut self.repository;
+        let Repository { parts, committed, restores } = &mut self.repository;
         match task {
             Task::Open { .. } => {
                 let mut backups: Vec<Backup> = committed.values().map(|one| one.backup.clone()).collect();
@@ -104,6 +105,10 @@ impl World {
                 if let Some(one) = committed.get_mut(backup) {
                     one.backup.drill = Some(*result);
                 }
+                Ok(Answer::Done)
+            }
+            Task::NoteRestores(notes) => {
+                restores.extend(notes.iter().cloned());
                 Ok(Answer::Done)
             }
             Task::Prune { forgotten } => {

@@ -103,6 +103,7 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
     let target = &catalog.query.target;
     let has_target = |entry: &Entry| !part_of(&entry.point.claims, target).is_empty() || entry.has_objects_of(target);
     let chosen = if target.is_cluster() { BTreeMap::new() } else { catalog.assemble().applications() };
+    let histories = catalog.histories();
     let mut sizes = BTreeMap::new();
     let mut rows = Vec::new();
     for entry in catalog.entries.iter().rev() {
@@ -126,6 +127,9 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
             catalog.live.get(claim).is_some_and(|live| live.created != Some(created) && !live.existed_at(point.time))
         };
         let claims = entry.listing().into_iter().flat_map(|backup| &backup.claims);
+        let is_held =
+            |claim: &&String| point.held.contains_key(*claim) || claims.clone().any(|(name, _)| name == *claim);
+        let is_given_up = point.form != Form::Undo && histories.given_up_at(point.time).iter().any(is_held);
         let notes = [
             (chosen.values().flatten().any(|one| std::ptr::eq(*one, entry)), "a restore takes it"),
             (point.form == Form::Undo, "what a restore has replaced"),
@@ -133,6 +137,7 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
                 !point.scope.is_cluster() && claims.map(|(claim, created)| (claim, *created)).any(is_replaced),
                 "of an earlier claim",
             ),
+            (is_given_up, "has data that was given up"),
             (lacks_volumes, "lacks volumes"),
             (point.damage.is_some(), "cannot be read"),
         ];

@@ -4,6 +4,7 @@
 pub mod assembly;
 pub mod entry;
 pub mod local;
+pub mod notes;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use jiff::Timestamp;
 use stead_backup_restic::{Access, Backup, Identity, Kind, Run, keep_one_cluster};
 use stead_cli::flags::Restore;
 use stead_planner::claims::{Claims, part_of};
+use stead_planner::history::{Histories, Notes};
 use stead_planner::point::{Form, Point};
 use stead_planner::target::Target;
 
@@ -68,6 +70,8 @@ pub struct Catalog {
     pub cluster: Identity,
     /// The claims that the running cluster has in the target's namespace.
     pub live: Claims,
+    /// The restores that the places have noted.
+    notes: Notes,
 }
 
 impl Catalog {
@@ -89,11 +93,33 @@ impl Catalog {
         if Access::is_url(place) {
             let Query { data_dir, credentials, .. } = &self.query;
             let (access, backups) = repository::open(data_dir, place, credentials.as_deref(), false)?;
-            self.add(backups.into_iter().map(|backup| Entry::in_repository(&access, backup)));
-        } else {
-            self.add(entry::archives_at(Path::new(place))?);
+            return self.add_repository(&access, backups);
+        }
+        let path = Path::new(place);
+        self.add(entry::archives_at(path)?);
+        if path.is_dir() {
+            self.notes.extend(notes::in_directory(path)?);
         }
         Ok(())
+    }
+
+    fn add_repository(&mut self, access: &Access, backups: Vec<Backup>) -> Result<()> {
+        self.notes.extend(notes::in_repository(access)?);
+        self.add(backups.into_iter().map(|backup| Entry::in_repository(access, backup)));
+        Ok(())
+    }
+
+    /// Whoever names a time wants the data that the claim had then, whatever was restored later.
+    pub fn histories(&self) -> Histories {
+        let writer = || self.entries.iter().find_map(Entry::writer).filter(|_| self.cluster.id.is_empty());
+        let heir = self.query.own.clone().filter(|own| own.ancestors.contains(&self.cluster.id));
+        let cluster = heir.or_else(writer).unwrap_or_else(|| self.cluster.clone());
+        let mut notes = self.notes.clone();
+        if self.query.own.as_ref().is_some_and(|own| own.id == cluster.id) {
+            notes.extend(self.live.iter().flat_map(|(name, claim)| claim.history.clone().notes(&cluster.id, name)));
+        }
+        notes.retain(|note| self.query.before.is_none_or(|end| note.restore.at < end));
+        Histories::of(&notes, &cluster)
     }
 
     /// Adds these BackupRepositories, and the places to which `stead backup --to` has written from this machine.
@@ -103,17 +129,14 @@ impl Catalog {
             if self.query.credentials.is_some() && self.add_place(&access.url).is_ok() {
                 continue;
             }
-            match during("opening the repository", |watcher| access.open(false, watcher)) {
-                Ok((access, backups)) => self.add(backups.into_iter().map(|one| Entry::in_repository(&access, one))),
-                Err(error) => self.troubles.push(format!("{} cannot be read: {error:#}", access.url)),
+            let opened = during("opening the repository", |watcher| access.open(false, watcher));
+            if let Err(error) = opened.and_then(|(access, backups)| self.add_repository(&access, backups)) {
+                self.troubles.push(format!("{} cannot be read: {error:#}", access.url));
             }
         }
-        for place in stead_backup_format::schedules::of_archives(&self.query.data_dir) {
-            if place.last_success.is_some()
-                && repositories.iter().all(|access| access.url != place.name)
-                && let Err(error) = self.add_place(&place.name)
-            {
-                self.troubles.push(format!("{} cannot be read: {error:#}", place.name));
+        for place in other_places(&self.query.data_dir, repositories) {
+            if let Err(error) = self.add_place(&place) {
+                self.troubles.push(format!("{place} cannot be read: {error:#}"));
             }
         }
     }
@@ -189,13 +212,20 @@ impl Catalog {
     /// Reads the record of each backup, unless a newer one with the same volumes and no failed drill has been read.
     /// No plan would take such a backup, so the cost follows the changes of an application and not its backups.
     pub fn read_records(&mut self) -> Result<()> {
+        // Only the objects in an archive tell whose notes count.
+        if let Some(newest) = self.entries.first_mut().filter(|_| self.cluster.id.is_empty()) {
+            read_or_mark(newest, &self.query)?;
+        }
+        let histories = self.histories();
         let target = &self.query.target;
         let mut counts = BTreeMap::<Target, usize>::new();
         let mut settled = BTreeSet::new();
         for entry in &mut self.entries {
             let scope = entry.point.scope.clone();
             let count = counts.entry(scope.clone()).or_default();
-            let outline = (scope.clone(), entry.outline(&target.namespace));
+            let given_up = histories.given_up_at(entry.point.time);
+            let is_current = given_up.is_empty();
+            let outline = (scope.clone(), entry.outline(&target.namespace), given_up);
             if *count >= RECORDS_MAX || settled.contains(&outline) {
                 continue;
             }
@@ -211,7 +241,11 @@ impl Catalog {
                 !scope.is_wide() || entry.has_objects_of(target) || !part_of(&point.claims, target).is_empty();
             if point.damage.is_none() && !point.has_failed_drill() && shows_target && !entry.is_local() {
                 settled.insert(outline);
-                if target.is_cluster() && scope.is_cluster() && entry.listing().is_some_and(Backup::is_whole) {
+                if target.is_cluster()
+                    && scope.is_cluster()
+                    && is_current
+                    && entry.listing().is_some_and(Backup::is_whole)
+                {
                     *count = RECORDS_MAX;
                 }
             }
@@ -228,6 +262,13 @@ impl Catalog {
     pub fn entry_of(&self, point: &Point) -> &Entry {
         self.entries.iter().find(|entry| std::ptr::eq(&entry.point, point)).expect("plans have the catalogue's points")
     }
+}
+
+/// Where `stead backup --to` has written from this machine, besides these repositories.
+fn other_places(data_dir: &Path, repositories: &[Access]) -> Vec<String> {
+    let places = stead_backup_format::schedules::of_archives(data_dir).into_iter();
+    let names = places.filter(|place| place.last_success.is_some()).map(|place| place.name);
+    names.filter(|name| repositories.iter().all(|access| access.url != *name)).collect()
 }
 
 /// An outage is an error, because it must not make a restore take an older backup.

@@ -16,7 +16,7 @@ use std::fs::File;
 
 use anyhow::{Result, bail, ensure};
 use stead_cli::flags::Recover;
-use stead_client::rights;
+use stead_client::{Client, rights};
 use stead_recovery::findings::Here;
 use stead_recovery::plan::{Plan, Wishes, plan};
 use stead_recovery::step::Step;
@@ -123,6 +123,9 @@ fn finish(asked: &Recover, look: &Look, mut plan: Plan, taken: &[Step]) -> Resul
             )),
             (outcome, _) => outcome?,
         }
+    }
+    if plan.steps.iter().any(|step| matches!(step, Step::RestoreVolume(_))) {
+        super::catalog::notes::spread(Client::new(&asked.cluster.data_dir), asked.credentials.as_deref())?;
     }
     for remark in &plan.remarks {
         tell!("Note: {remark}.");

@@ -68,13 +68,17 @@ pub fn plan_id(steps: &[String]) -> String {
 
 /// The command that agrees to one plan.
 pub fn command_for_plan(start: &str, flags: &[(&str, Option<String>)], id: &str) -> String {
-    let mut command = format!("{start} --yes");
+    format!("{} --plan {id}", command(&format!("{start} --yes"), flags))
+}
+
+pub fn command(start: &str, flags: &[(&str, Option<String>)]) -> String {
+    let mut command = start.to_owned();
     for (name, value) in flags {
         if let Some(value) = value {
             command += &format!(" --{name} {}", stead_client::profile::quoted(value));
         }
     }
-    format!("{command} --plan {id}")
+    command
 }
 
 /// Tells a person's `stead delete 2>&1 | tee log` from the same line in a script. Only an interactive shell gives each

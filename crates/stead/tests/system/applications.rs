@@ -61,10 +61,11 @@ fn a_set_goes_back_in_time_and_forth_again() {
         .ok();
     finalize("null");
     cluster.eventually("kubectl -n shop get events | grep 'is being restored'");
-    let said = cluster.sh(&restore).ok();
-    assert!(said.contains("So back up now:     stead backup sts/db -n shop"), "{said}");
+    let status = cluster.stead("status").out;
+    let rest = status.lines().find(|line| line.contains("--before")).expect(&status);
+    let said = cluster.sh(&format!("{} --yes", rest.split('`').nth(1).unwrap())).says("the pods still wait");
     has(cluster, "db-0", "morning");
-    cluster.stead("status").says("data that a restore has since replaced");
+    cluster.stead("backups sts/db -n shop").says("has data that was given up");
     cluster.stead("backups sts/db -n shop").says("what a restore has replaced");
     let undo = said.lines().find_map(|line| line.strip_prefix("To undo this:")).unwrap();
     cluster.sh(&format!("{undo} --yes")).ok();
@@ -77,6 +78,11 @@ fn a_set_goes_back_in_time_and_forth_again() {
     cluster.kubectl("delete namespace shop").ok();
     cluster.stead("restore ns/shop --yes").says("secrets/password, which no backup has");
     has(cluster, "db-0", "noon");
+
+    cluster.sh(&restore).ok();
+    cluster.kubectl("delete namespace shop").ok();
+    cluster.stead("restore ns/shop --yes").says("data that a restore has since replaced");
+    has(cluster, "db-0", "morning");
 
     cluster.kubectl("-n shop scale sts db --replicas 2").ok();
     write(cluster, "db-1", "night");

@@ -29,6 +29,7 @@ enum Deed {
     BackUpNamespace,
     AwaitClusterBackup,
     FailDrill,
+    GiveUpBackup,
     Scale,
     Move,
     Reinstall,
@@ -106,6 +107,13 @@ impl Run<'_> {
                 self.sql(0, "alter table hidden rename to orders");
                 assert!(self.stead("drill sts/db -n shop").fails().contains("does not exist"));
                 cluster.eventually("kubectl -n shop get setbackups -o json | jq -e 'all(.items[].status; .drillResult == .storedDrillResult)'");
+            }
+            Deed::GiveUpBackup => {
+                self.stead("backup sts/db -n shop").ok();
+                let mistake = Timestamp::now();
+                self.sql(0, "drop table orders");
+                self.stead("backup sts/db -n shop").ok();
+                self.stead(&format!("restore sts/db -n shop --before {mistake} --yes")).ok();
             }
             Deed::Scale => {
                 self.rows.resize(3 - self.rows.len(), Vec::new());
@@ -218,13 +226,14 @@ fn no_more_is_lost_than_was_promised() {
     run.stead(&format!("protect sts/db -n shop --to offsite --schedule @yearly --check '{check}'")).ok();
     cluster.eventually("kubectl -n shop get setbackups -o yaml | grep 'storedDrillResult: Passed'");
 
-    for deed in [AwaitClusterBackup, BackUpSet, FailDrill] {
+    for deed in [AwaitClusterBackup, GiveUpBackup, FailDrill] {
         run.act(deed);
     }
     run.lose(Loss::AllButLog);
     run.write();
     run.lose(Loss::DiskOfLog);
-    let deeds = [BackUpSet, BackUpSet, BackUpNamespace, AwaitClusterBackup, FailDrill, Scale, Move, Reinstall];
+    let deeds =
+        [BackUpSet, BackUpSet, BackUpNamespace, AwaitClusterBackup, FailDrill, GiveUpBackup, Scale, Move, Reinstall];
     for _ in 0..setting("STEAD_MODEL_LOSSES").unwrap_or(0) {
         for _ in 0..=run.dice.below(3) {
             let deed = deeds[run.dice.below(deeds.len() as u64) as usize];

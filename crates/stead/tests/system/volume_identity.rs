@@ -53,10 +53,15 @@ fn a_diverged_copy_is_a_problem_until_it_is_dismissed_or_taken() {
     cluster.stead(&dismiss).ok();
     cluster.eventually(&format!("! stead status --data-dir data | grep '{dismiss}'"));
     runs_with(cluster, "node-0", "monday");
+    cluster.stead("backup sts/db").ok();
     cluster.stead(&adopt).ok();
     runs_with(cluster, "node-1", "friday");
+    cluster.stead("status").says("data that a restore has since replaced");
+    cluster.stead("backup sts/db").ok();
     cluster.eventually("stead status --check --data-dir data");
     cluster.stead(&format!("volume adopt {volume} --node node-0")).ok();
+    runs_with(cluster, "node-0", "monday");
+    cluster.stead("restore sts/db --yes").says("also has the newer");
     runs_with(cluster, "node-0", "monday");
 }
 

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 
 use stead_control::facts::backup::SCHEDULE;
 use stead_control::facts::whole_seconds;
-use stead_control::names::SET_BACKUP;
+use stead_control::names::{CLAIM, SET_BACKUP};
 use stead_control::repository::{Operation, next_due};
 use stead_kinds::patch;
 use stead_kinds::stead::repository::{BackupRepository, RepositoryStatus};
 use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
+use stead_planner::claims::name_of;
+use stead_planner::history::{History, Notes, RESTORED};
 use stead_store::Snapshot;
 
-use super::opening::{Opened, access_to, open, opened};
+use super::opening::{Opened, access_to, cluster_identity, open, opened};
 use super::{cluster_backup, expiry};
 use crate::Result;
 use crate::job::Task;
@@ -65,7 +67,22 @@ async fn open_and_report(subject: &Subject<'_>, known: &RepositoryStatus) -> Res
     subject.report(None, status).await?;
     let access = opened.access.clone();
     update_set_backups(subject, &before, opened)?;
+    // The next opening tries again, and a backup that is due must not wait for that.
+    let _ = subject.while_wanted(|_| true, note_restores(subject, &before, &access)).await;
     Ok(Some(access))
+}
+
+/// A command notes its restores itself, unless it is killed or the repository is out of reach.
+async fn note_restores(subject: &Subject<'_>, objects: &Snapshot, access: &Access) -> Result<()> {
+    let mut notes = Notes::new();
+    for claim in objects.list(CLAIM, "") {
+        let Some(history) = claim.meta.annotation(RESTORED).map(History::parse) else { continue };
+        notes.extend(history.notes(&cluster_identity(subject.context).await?.id, &name_of(&claim.key)));
+    }
+    if !notes.is_empty() && !stead_control::repository::is_suspended(objects, &subject.object) {
+        subject.context.in_repository(access, Task::NoteRestores(notes)).await?;
+    }
+    Ok(())
 }
 
 async fn back_up(subject: &Subject<'_>, repository: BackupRepository, access: &Access) -> Result<()> {

@@ -64,9 +64,14 @@ fn usual_repository(client: Client, target: &Target) -> Result<Option<String>> {
 
 fn await_end(client: Client, key: &Key) -> Result<BackupStatus> {
     let begun = Instant::now();
+    let mut told = String::new();
     loop {
         let status = BackupStatus::of_value(&client.object(key)?.context("the backup was deleted")?);
         let why = status.message.as_deref().unwrap_or_default();
+        if status.phase == Phase::Pending && why != told && !why.is_empty() {
+            complain!("stead: the backup waits: {why}");
+            told = why.into();
+        }
         match status.phase {
             Phase::Ready => return Ok(status),
             Phase::Failed | Phase::Unavailable => bail!("backup {} has failed: {why}", key.name),

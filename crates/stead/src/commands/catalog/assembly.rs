@@ -17,7 +17,8 @@ use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
 use stead_planner::application::objects_of;
-use stead_planner::claims::{Claims, RESTORED, Restored, key_of};
+use stead_planner::claims::{Claims, key_of};
+use stead_planner::history::{RESTORED, Restore};
 use stead_planner::plan::{Plan, Source, claims_of, plan};
 use stead_planner::point::Form;
 use stead_planner::selection::{Objects, controller, uses_claim};
@@ -60,9 +61,7 @@ impl Catalog {
     pub fn assemble(&self) -> Assembly<'_> {
         let points = self.points();
         let mut claims = claims_of(&points, &self.query.target);
-        for (name, claim) in &mut claims {
-            claim.restored = self.live.get(name).and_then(|live| live.restored).or(claim.restored);
-        }
+        self.histories().add_to(&mut claims);
         let plan = plan(&points, &claims, &|_| true);
         let base = self.base();
         let empty = Saved { objects: Objects::new(), manifest: Manifest::new(true, Vec::new()) };
@@ -274,9 +273,12 @@ impl<'a> Assembly<'a> {
             ));
             return;
         };
+        let mut history = self.claims[name].history.clone();
         if !is_store {
-            let restored = Restored { to: point.time, at: stead_io::clock::now() };
-            claim["metadata"]["annotations"][RESTORED] = json!(restored.to_string());
+            history = history.with(Restore { to: point.time, at: stead_io::clock::now(), left: None });
+        }
+        if !history.is_empty() {
+            claim["metadata"]["annotations"][RESTORED] = json!(history.to_string());
         }
         if let Holder::Snapshots(snapshots) = &entry.holder {
             claim["metadata"]["annotations"][NEEDS_SOURCE] = json!("true");

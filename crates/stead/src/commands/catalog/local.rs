@@ -63,7 +63,10 @@ impl Catalog {
     pub fn add_findings(&mut self, client: Client) -> Result<()> {
         let namespace = &self.query.target.namespace;
         self.live = claims_in(&read(client, namespace, &KINDS)?);
-        let statuses = Vec::from_iter(client.objects_in(SET_BACKUP, namespace)?.iter().map(BackupStatus::of_value));
+        self.notes.extend(super::notes::in_directory(client.data_dir)?);
+        let backups = read(client, namespace, &[SET_BACKUP])?;
+        add_failed_drills(&backups, &mut self.entries);
+        let statuses = Vec::from_iter(backups.values().map(BackupStatus::of_value));
         let mut damaged = Vec::new();
         for repository in client.objects_in(REPOSITORY, "")? {
             damaged.extend(RepositoryStatus::of_value(&repository).damaged_backups.unwrap_or_default());
@@ -96,6 +99,7 @@ impl Catalog {
                 }
             }
         }
+        add_failed_drills(&objects, &mut entries);
         self.add(entries);
         Ok(())
     }
@@ -131,6 +135,13 @@ impl Catalog {
             let holder = Holder::Snapshots(Snapshots { of_claims: [(claim, snapshot)].into(), adoption: None });
             entries.push(Entry { point, holder, saved: Some(saved) });
         }
+    }
+}
+
+fn add_failed_drills(objects: &Objects, entries: &mut [Entry]) {
+    for (key, owner) in objects.iter().filter(|(key, _)| key.kind == SET_BACKUP) {
+        let drill = BackupStatus::of_value(owner).drill;
+        entries.iter_mut().for_each(|entry| entry.point.add_failure_in(&key.namespace, &drill));
     }
 }
 

@@ -75,13 +75,14 @@ pub fn choose(
     if lost.is_empty() {
         return Ok(Vec::new());
     }
-    let claims: Claims = if objects.is_live {
+    let mut claims: Claims = if objects.is_live {
         catalog.add_findings(Client::new(&catalog.query.data_dir.clone()))?;
         catalog.live.clone()
     } else {
         objects.claims()
     };
     catalog.read_records()?;
+    catalog.histories().add_to(&mut claims);
     let chosen = plan(&catalog.points(), &claims, &|claim| lost.contains(claim));
     let mut remarks = catalog.remarks(&chosen);
     let is_plain = |volume: &&Volume| matches!(volume.kind, VolumeKind::Directory | VolumeKind::Replaced(_));

@@ -18,13 +18,14 @@ use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::DIRECTORY_ERROR;
 use stead_kinds::persistentvolume::disks;
 use stead_kinds::persistentvolume::identity::{ADOPT, Identity, RECORD, Record, State};
+use stead_planner::claims::key_of;
 use stead_recovery::step::VolumeRestore;
 use stead_transfer::protocol::{Fetch, Order};
 use stead_transfer_io::session::Session;
 
 use crate::commands::backup;
 use crate::commands::backup::repository::during;
-use crate::commands::catalog::Catalog;
+use crate::commands::catalog::{Catalog, notes};
 use crate::commands::restore::claim_data::ClaimData;
 use crate::commands::restore::in_place::InPlace;
 use crate::complain;
@@ -38,9 +39,12 @@ pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Res
     let entry =
         catalog.entries.iter().find(|entry| super::backups::saved(entry) == *backup).context("the backup is gone")?;
     let member = &ClaimData::of_entry(entry, &asked.claim)?.member;
-    let along = InPlace::prepare(client, &asked.along.iter().map(|claim| (claim.clone(), entry)).collect())?;
+    let mut along = InPlace::prepare(client, &asked.along.iter().map(|claim| (claim.clone(), entry)).collect())?;
+    along.command = Some(format!("stead recover{}", stead_client::profile::place(data_dir)));
+    let left = client.object(&Key::new(VOLUME, "", name))?.as_ref().and_then(notes::token_of);
     // The pod cannot start before it has the lost volume, so it never sees claims of two moments.
     let take_along = || {
+        notes::add_to_claim(client, &key_of(&asked.claim), Some(backup.time), left.clone())?;
         along.replace_files()?;
         if let Some(undo) = along.undo.as_ref().filter(|_| !asked.along.is_empty()) {
             complain!("the earlier files of {} are kept as {undo}; see `stead backups`", asked.along.join(" and "));

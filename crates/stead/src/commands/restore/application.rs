@@ -25,7 +25,7 @@ use super::{MANAGER, arguments};
 use crate::commands::backups;
 use crate::commands::catalog::assembly::Assembly;
 use crate::commands::catalog::entry::{Entry, Holder};
-use crate::commands::catalog::{Catalog, Query};
+use crate::commands::catalog::{Catalog, Query, notes};
 use crate::tell;
 use crate::terminal::confirm::{self, Consent};
 
@@ -39,8 +39,12 @@ pub fn run(asked: &Restore, target: Target) -> Result<()> {
     let shown = Work::plan(client, &catalog, asked)?;
     shown.print();
     let id = confirm::plan_id(&shown.steps);
-    if asked.dry_run || !Consent::for_plan(asked.yes, asked.plan.as_deref(), &id).ask("Take these steps?")? {
-        tell!("\nTo take these steps, run:\n{}", command(asked, &catalog.query, &id));
+    // A place that cannot be read may have a newer backup, so only one who has seen this plan can agree to it.
+    let is_informed = catalog.troubles.is_empty() || asked.backup.is_some() || asked.plan.is_some();
+    if asked.dry_run
+        || !Consent::for_plan(asked.yes && is_informed, asked.plan.as_deref(), &id).ask("Take these steps?")?
+    {
+        tell!("\nTo take these steps, run:\n{}", command(asked, &catalog.query, Some(&id)));
         ensure!(asked.dry_run, "nothing was changed");
         return Ok(());
     }
@@ -50,14 +54,11 @@ pub fn run(asked: &Restore, target: Target) -> Result<()> {
     let work = Work::plan(client, &catalog, asked)?;
     ensure!(work.steps == shown.steps, "the plan has changed meanwhile, so nothing was changed; run this again");
     work.perform(client, &mut directories)?;
+    notes::spread(client, asked.credentials.as_deref())?;
     let place = profile::place(client.data_dir);
     let left_out = Vec::from_iter(work.claims_left_out()).join(", ");
     let exception = if left_out.is_empty() { String::new() } else { format!(", EXCEPT for {left_out}") };
     tell!("{target} has its data back{exception}, and its pods are starting; `stead status{place}` shows them.");
-    if asked.before.is_some() || asked.backup.is_some() {
-        tell!("A later restore or recovery takes the newest backup, which may have the data that you just gave up.");
-        tell!("So back up now:     stead backup {}{place}", target.arguments());
-    }
     if let Some(undo) = work.in_place.undo.as_ref().filter(|_| !work.existing.is_empty()) {
         tell!("To undo this:       stead restore {} --backup {undo}{place}", target.arguments());
         tell!(
@@ -69,7 +70,7 @@ pub fn run(asked: &Restore, target: Target) -> Result<()> {
     Ok(())
 }
 
-fn command(asked: &Restore, query: &Query, id: &str) -> String {
+fn command(asked: &Restore, query: &Query, id: Option<&str>) -> String {
     let flags = [
         ("before", query.before.map(|time| time.to_string())),
         ("backup", asked.backup.clone()),
@@ -78,7 +79,11 @@ fn command(asked: &Restore, query: &Query, id: &str) -> String {
         ("cluster", asked.of_cluster.clone()),
     ];
     let start = format!("stead restore {}{}", query.target.arguments(), if asked.no_undo { " --no-undo" } else { "" });
-    confirm::command_for_plan(&start, &flags, id) + &profile::place(&query.data_dir)
+    let command = match id {
+        Some(id) => confirm::command_for_plan(&start, &flags, id),
+        None => confirm::command(&start, &flags),
+    };
+    command + &profile::place(&query.data_dir)
 }
 
 struct Work<'a> {
@@ -95,7 +100,7 @@ struct Work<'a> {
 impl<'a> Work<'a> {
     fn plan(client: Client<'a>, catalog: &'a Catalog, asked: &Restore) -> Result<Work<'a>> {
         let assembly = catalog.assemble();
-        let remarks = [catalog.troubles.clone(), assembly.remarks()].concat();
+        let mut remarks = [catalog.troubles.clone(), assembly.remarks()].concat();
         let mut existing = BTreeMap::new();
         for (claim, source) in &assembly.plan.sources {
             if client.object(&key_of(claim))?.is_some() {
@@ -103,6 +108,8 @@ impl<'a> Work<'a> {
             }
         }
         let mut in_place = InPlace::prepare(client, &existing)?;
+        in_place.command = Some(command(asked, &catalog.query, None));
+        remarks.extend(in_place.interrupted().map(|command| format!("the pods still wait for `{command}`")));
         if asked.no_undo {
             in_place.undo = None;
         }

@@ -12,7 +12,7 @@ use stead_kinds::persistentvolume::directory::{self, DIRECTORY_MADE, EXCLUDE_FRO
 use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
 use stead_kinds::persistentvolume::{ENFORCE_SIZE, SHARED_FROM};
-use stead_planner::claims::RESTORED;
+use stead_planner::history::RESTORED;
 use stead_planner::selection::fresh;
 use stead_transfer::saved::is_whole;
 pub use stead_transfer::saved::volume_key;

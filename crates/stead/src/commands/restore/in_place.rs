@@ -12,7 +12,7 @@ use stead_api::Key;
 use stead_client::Client;
 use stead_control::names::{POD, SNAPSHOT};
 use stead_json::{Value, json};
-use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, RESTORING};
+use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, RESTORE_COMMAND, RESTORING};
 use stead_planner::claims::{key_of, name_of};
 use stead_planner::point::UNDO;
 use stead_planner::selection::{Objects, uses_claim};
@@ -34,6 +34,8 @@ pub struct InPlace<'a> {
     claims: Vec<(Receiver, &'a Entry)>,
     /// The name of the snapshots with today's files, or `None` if those are given up.
     pub undo: Option<String>,
+    /// What finishes this restore after an interruption.
+    pub command: Option<String>,
     /// What an undo has to put back into the status of each claim's custom resource.
     pub owner_statuses: BTreeMap<String, Value>,
 }
@@ -61,7 +63,7 @@ impl<'a> InPlace<'a> {
                 stead_io::random::number()? as u16
             ),
         };
-        let work = InPlace { client, claims, undo: Some(undo), owner_statuses: BTreeMap::new() };
+        let work = InPlace { client, claims, undo: Some(undo), command: None, owner_statuses: BTreeMap::new() };
         for (key, pod) in work.pods()? {
             let has_owner = pod["metadata"]["ownerReferences"][0].is_object();
             ensure!(
@@ -71,6 +73,13 @@ impl<'a> InPlace<'a> {
             );
         }
         Ok(work)
+    }
+
+    /// The command of an interrupted restore of these claims.
+    pub fn interrupted(&self) -> Option<&str> {
+        self.claims
+            .iter()
+            .find_map(|(receiver, _)| receiver.volume["metadata"]["annotations"][RESTORE_COMMAND].as_str())
     }
 
     /// The pods that use the claims.
@@ -94,7 +103,14 @@ impl<'a> InPlace<'a> {
         for (receiver, entry) in &self.claims {
             fetched.push(receiver.fetch(self.client, ClaimData::of_entry(entry, &name_of(&receiver.claim))?)?);
         }
-        if let Err(error) = self.stop_pods().and_then(|()| self.keep_files()) {
+        let require_unmoved = || self.claims.iter().try_for_each(|(receiver, _)| receiver.require_unmoved(self.client));
+        let prepare = || {
+            require_unmoved()?;
+            self.stop_pods()?;
+            self.keep_files()?;
+            require_unmoved()
+        };
+        if let Err(error) = prepare() {
             if self.claims.iter().all(|(receiver, _)| mark_of(&receiver.volume).is_none()) {
                 self.release()?;
                 self.snapshots().try_for_each(|(key, _)| self.client.delete_object(&key))?;
@@ -113,7 +129,7 @@ impl<'a> InPlace<'a> {
 
     /// Fails if a restore on another server has marked a volume meanwhile.
     fn mark(&self, value: Option<&str>) -> Result<()> {
-        let patch = json!({"metadata": {"annotations": {RESTORING: value}}});
+        let patch = json!({"metadata": {"annotations": {RESTORING: value, RESTORE_COMMAND: value.and(self.command.as_deref())}}});
         for (receiver, _) in &self.claims {
             let expected = [None, mark_of(&receiver.volume), Some(self.undo.as_deref().unwrap_or_default())];
             let change = |now: &Value| expected.contains(&mark_of(now)).then(|| patch.clone());

@@ -221,6 +221,7 @@ fn adapt_volume(volume: &mut Value, place: Option<&PathBuf>, heir: Option<&str>,
     }
     if place.is_some() {
         put(annotations, directory::RESTORING, None);
+        put(annotations, directory::RESTORE_COMMAND, None);
     }
     if is_lost(&annotations[COPY_FROM]) {
         annotations[COPY_FROM] = json!(heir);

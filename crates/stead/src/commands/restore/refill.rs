@@ -12,7 +12,7 @@ use stead_host::workspace;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::ENFORCE_SIZE;
 use stead_kinds::persistentvolume::directory::DIRECTORY_MADE;
-use stead_planner::claims::{RESTORED, Restored, name_of};
+use stead_planner::claims::name_of;
 use stead_transfer::protocol::{Fetch, Order, Refill};
 use stead_transfer_io::refill::require_plain_directory;
 use stead_transfer_io::session::Session;
@@ -22,6 +22,7 @@ use super::claims::volume_key;
 use crate::commands::backup;
 use crate::commands::backup::repository::during;
 use crate::commands::catalog::local::Snapshot;
+use crate::commands::catalog::notes;
 use crate::complain;
 
 /// On a volume: when `stead restore --claim` has last replaced its files.
@@ -50,7 +51,7 @@ pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
     receiver.require_fit(client, &data)?;
     receiver.refill(client, receiver.fetch(client, data)?, asked.overwrite)?;
     complain!("{} has the data of the backup", receiver.shown());
-    Ok(())
+    notes::spread(client, asked.credentials.as_deref())
 }
 
 /// A claim that is to get other files.
@@ -94,6 +95,14 @@ impl Receiver {
         let claim_uid = claim["metadata"]["uid"].as_str().unwrap_or_default().into();
         let order = Refill { node, volume: key.name.to_string(), claim_uid, may_overwrite: false };
         Ok(Receiver { claim: target.clone(), volume_key: key, volume: value, order })
+    }
+
+    /// Reading a backup may take hours.
+    pub fn require_unmoved(&self, client: Client) -> Result<()> {
+        let now = Receiver::find(client, &self.claim)?.order;
+        let is_same = now.node == self.order.node && now.claim_uid == self.order.claim_uid;
+        ensure!(is_same, "{} was moved or made anew meanwhile; run this again", self.shown());
+        Ok(())
     }
 
     fn shown(&self) -> String {
@@ -149,8 +158,7 @@ impl Receiver {
         // A change of the object has its node record the new generation at once, so that the next backup has it.
         let annotations = json!({DIRECTORY_MADE: "true", LAST_RESTORE: now});
         client.patch_object(&self.volume_key, &json!({"metadata": {"annotations": annotations}}))?;
-        let restored = data.time.map(|to| Restored { to, at: now }.to_string());
-        client.patch_object(&self.claim, &json!({"metadata": {"annotations": {RESTORED: restored}}}))
+        notes::add_to_claim(client, &self.claim, data.time, None)
     }
 }
 

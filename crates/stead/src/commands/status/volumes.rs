@@ -8,7 +8,7 @@ use serde::Serialize;
 use stead_client::Client;
 use stead_json::Value;
 use stead_kinds::persistentvolume::SHARED_FROM;
-use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, LAST_BACKUP};
+use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, LAST_BACKUP, RESTORE_COMMAND};
 use stead_kinds::persistentvolume::identity::NOTICE;
 use stead_kinds::persistentvolume::moves::{FOLLOW_POD, Move, Phase};
 use stead_kinds::persistentvolume::replicas::DETAILS;
@@ -86,6 +86,8 @@ impl Volume {
                 Phase::Waiting => format!("moves to {}: copied, and waits for its pod's eviction", one.to),
                 _ => format!("moves to {}: {} of {} MiB", one.to, one.copied_bytes >> 20, one.total_bytes >> 20),
             })
+            .or(text(&of_volume[RESTORE_COMMAND])
+                .map(|rest| format!("is being restored; after an interruption, run `{rest}`")))
             .or(text(&of_volume[NOTICE]))
             .or(text(&of_volume[DIRECTORY_ERROR]))
             .or(text(&of_claim[DETAILS]));

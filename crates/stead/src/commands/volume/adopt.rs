@@ -17,10 +17,13 @@ use stead_kinds::persistentvolume::identity::{ADOPT, DISMISSED};
 use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
 use stead_kinds::persistentvolume::{SHARED_FROM, disks};
+use stead_planner::history::{History, RESTORED};
+use stead_transfer::saved::volume_key;
 
 use super::copies::{self, Data, Kind};
 use super::dismiss;
 use super::replace_claim::{self, Occupant};
+use crate::commands::catalog::notes;
 use crate::commands::restore::MANAGER;
 use crate::{complain, tell};
 
@@ -32,7 +35,8 @@ pub fn run(asked: &Adopt) -> Result<()> {
     let all = copies::of_cluster(&asked.cluster.data_dir)?;
     let data = find(&all, &asked.directory, asked.node.as_deref())?;
     let Some(volume) = client.object(&Key::new(VOLUME, "", &data.directory))? else {
-        return await_adoption(client, &adopt_orphan(client, asked, data)?, data);
+        await_adoption(client, &adopt_orphan(client, asked, data)?, data)?;
+        return notes::spread(client, None);
     };
     let claim = choose_copy(client, asked, data, &volume, &all)?;
     let mut chosen = vec![(claim.clone(), data)];
@@ -55,7 +59,16 @@ pub fn run(asked: &Adopt) -> Result<()> {
             complain!("the copy on node {node} is kept; `stead volume adopt {directory} --node {node}` changes to it");
         }
     }
-    Ok(())
+    notes::spread(client, None)
+}
+
+/// The backups since the claim has left this copy have other data. If nobody knows when that was, all of them may.
+fn note_change(client: Client, claim: &Key, chosen: &Data, volume: &Value) -> Result<()> {
+    if matches!(chosen.kind, Kind::Claim | Kind::Newer) {
+        return Ok(());
+    }
+    let history = History::of(&client.object(claim)?.unwrap_or_default());
+    notes::add_to_claim(client, claim, history.last_with(&chosen.token), notes::token_of(volume))
 }
 
 /// Chooses the second copy of a claim, if this node has one.
@@ -65,6 +78,7 @@ fn choose_along<'a>(client: Client, claim: &Key, node: &str, all: &'a [Data]) ->
         if let Some(volume) = client.object(&key)?
             && bound_claim(&volume).as_ref() == Some(claim)
         {
+            note_change(client, claim, data, &volume)?;
             client.patch_object(&key, &choice(&volume, data, all))?;
             return Ok(Some(data));
         }
@@ -161,7 +175,7 @@ fn adopt_orphan(client: Client, asked: &Adopt, data: &Data) -> Result<Key> {
         occupant.fit(&mut volume["spec"]);
     }
     ensure!(client.create_object(VOLUME, &volume, MANAGER)?, "somebody else has adopted it meanwhile");
-    create_claim(client, &claim, &volume, occupant)?;
+    create_claim(client, &claim, &volume, &data.token, occupant)?;
     Ok(claim)
 }
 
@@ -194,6 +208,7 @@ fn choose_copy(client: Client, asked: &Adopt, data: &Data, volume: &Value, all: 
     if let Some(own) = bound_claim(volume) {
         let is_same_claim = asked.claim.as_ref().is_none_or(|text| claim_key(text) == own);
         ensure!(is_same_claim, "volume {name} belongs to claim {}/{}", own.namespace, own.name);
+        note_change(client, &own, data, volume)?;
         client.patch_object(&key, &patch)?;
         return Ok(own);
     }
@@ -209,7 +224,13 @@ fn choose_copy(client: Client, asked: &Adopt, data: &Data, volume: &Value, all: 
         occupant.fit(&mut patch["spec"]);
     }
     client.patch_object(&key, &patch)?;
-    create_claim(client, &claim, &client.object(&key)?.context("the volume was deleted meanwhile")?, occupant)?;
+    create_claim(
+        client,
+        &claim,
+        &client.object(&key)?.context("the volume was deleted meanwhile")?,
+        &data.token,
+        occupant,
+    )?;
     Ok(claim)
 }
 
@@ -223,13 +244,20 @@ fn new_claim_key(asked: &Adopt, data: &Data) -> Result<Key> {
     Ok(claim_key(text))
 }
 
-fn create_claim(client: Client, key: &Key, volume: &Value, occupant: Option<Occupant>) -> Result<()> {
+fn create_claim(client: Client, key: &Key, volume: &Value, token: &str, occupant: Option<Occupant>) -> Result<()> {
     let mut claim = claim_for(key, volume);
+    let predecessor = client.object(key)?.filter(|_| occupant.is_some());
     if let Some(occupant) = occupant {
         occupant.make_way_for(client, &mut claim)?;
     }
     client.create_object(CLAIM, &claim, MANAGER).context("the volume is reserved, but its claim was refused")?;
-    Ok(())
+    // A set may have made the claim anew before this command, so the record is written afterwards.
+    let Some(predecessor) = predecessor else { return Ok(()) };
+    let left = client.object(&volume_key(&predecessor))?.as_ref().and_then(notes::token_of);
+    let history = History::of(&predecessor);
+    client.patch_object(key, &json!({"metadata": {"annotations": {RESTORED: history.to_string()}}}))?;
+    let created = predecessor["metadata"]["creationTimestamp"].as_str().and_then(|text| text.parse().ok());
+    notes::add_to_claim(client, key, history.last_with(token).or(created), left)
 }
 
 fn reference_to(claim: &Key) -> Value {

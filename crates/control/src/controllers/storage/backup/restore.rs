@@ -12,8 +12,10 @@ use stead_kinds::defaulting::put;
 use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::condition::{Condition, READY, UNREADABLE};
+use stead_kinds::stead::repository::RepositoryStatus;
 use stead_kinds::stead::set_backup::{BackupStatus, CopiedClaim, SetBackup};
 use stead_kinds::stead::set_restore::{RestoreSpec, RestoreStatus, SetRestore};
+use stead_planner::history::{History, RESTORED, Restore};
 use stead_store::Event;
 
 use super::contents::mounted_claims;
@@ -21,7 +23,9 @@ use super::{configuration, on_refusal, restore_into, show, stored};
 use crate::controllers::storage::volume::directory;
 use crate::controllers::storage::volume::search::promised;
 use crate::facts::backup::{home_of, is_in_drill};
-use crate::facts::names::{CLAIM, CONFIG_MAP, SECRET, SERVICE, SET_BACKUP, SET_RESTORE, STATEFUL_SET, VOLUME};
+use crate::facts::names::{
+    CLAIM, CONFIG_MAP, REPOSITORY, SECRET, SERVICE, SET_BACKUP, SET_RESTORE, STATEFUL_SET, VOLUME,
+};
 use crate::facts::{self, finalizers, matching};
 use crate::index::links::Link;
 use crate::plan::{Controller, Plan, Settles, View, Watch};
@@ -224,8 +228,8 @@ fn create(view: &View, restore: &Object, asked: &RestoreSpec) -> Result<(Plan, V
                 "metadata": metadata(&claim.name, &claim.template), "spec": claim.template["spec"]});
             restore_into(&mut value, claim.volume);
             if let Some(to) = saved.time().filter(|_| is_in_old_place) {
-                let restored = stead_planner::claims::Restored { to, at: view.now };
-                value["metadata"]["annotations"][stead_planner::claims::RESTORED] = json!(restored.to_string());
+                let restored = History::default().with(Restore { to, at: view.now, left: None });
+                value["metadata"]["annotations"][RESTORED] = json!(restored.to_string());
             }
             if is_in_drill(view.snapshot, restore) {
                 value["metadata"]["annotations"][EXCLUDE_FROM_BACKUP] = json!("true");
@@ -246,6 +250,13 @@ fn create(view: &View, restore: &Object, asked: &RestoreSpec) -> Result<(Plan, V
     // A copy is no part of its original's release.
     if is_in_old_place {
         super::companions::restore(view, restore, saved, &mut plan);
+        // Their jobs then note which backups this restore has given up.
+        for repository in view.list(REPOSITORY, "") {
+            plan.set_status(
+                repository,
+                &RepositoryStatus { observed_generation: None, ..RepositoryStatus::of(repository) },
+            );
+        }
     }
     Ok((plan, claims.into_iter().map(|claim| claim.name).collect()))
 }

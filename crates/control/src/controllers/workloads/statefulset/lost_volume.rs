@@ -17,6 +17,7 @@ use stead_kinds::machine::has_fence;
 use stead_kinds::persistentvolume::directory::is_unknown_to;
 use stead_kinds::persistentvolume::replicas::Replicas;
 use stead_kinds::statefulset::options::LostVolume;
+use stead_planner::history::RESTORED;
 use stead_store::Event;
 
 use super::set::{Set, note};
@@ -254,9 +255,10 @@ fn give_up(set: &Set, (pod, ordinal): (&Arc<Object>, i64), bound: &[Bound], plan
         let text = format!("The node with the volumes of {} is gone; waiting for {what}", pod.key.name);
         return plan.note(note(set, false, "VolumeLost", text));
     }
-    for (_, volume) in bound.iter().filter(|(_, volume)| !is_marked(volume)) {
+    for (claim, volume) in bound.iter().filter(|(_, volume)| !is_marked(volume)) {
         let mut value = volume.value();
         value["metadata"]["annotations"][ABANDONED_BY] = json!(set.object.meta.uid);
+        put(&mut value["metadata"]["annotations"], RESTORED, claim.meta.annotation(RESTORED).map(Value::from));
         value["metadata"]["annotations"][EARLIER_POLICY] =
             std::mem::replace(&mut value["spec"]["persistentVolumeReclaimPolicy"], json!("Retain"));
         plan.update(VOLUME, value);

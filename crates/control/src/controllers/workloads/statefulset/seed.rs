@@ -14,6 +14,7 @@ use stead_kinds::statefulset::options::LostVolume;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, CopiedClaim, SetBackup};
 use stead_planner::claims::{Claim, Claims};
+use stead_planner::history::{History, RESTORED, Restore};
 use stead_planner::point::Point;
 
 use super::pods::Pods;
@@ -22,7 +23,7 @@ use super::{claims, lost_volume};
 use crate::controllers::storage::backup;
 use crate::facts;
 use crate::facts::backup::SEED_SUFFIX;
-use crate::facts::names::SET_BACKUP;
+use crate::facts::names::{CLAIM, SET_BACKUP};
 use crate::index::PodState;
 use crate::plan::Plan;
 
@@ -31,6 +32,11 @@ const RETRY_SECONDS: i64 = 30;
 /// What a new claim starts with.
 pub enum Seed {
     Backup(Box<CopiedClaim>),
+    /// A backup of the replica itself.
+    Restore {
+        volume: Box<CopiedClaim>,
+        history: History,
+    },
     /// The replica's old volume, which has returned.
     Volume {
         template: String,
@@ -45,7 +51,7 @@ impl Seed {
 
     pub fn is_for(&self, wanted: &str) -> bool {
         match self {
-            Seed::Backup(volume) => volume.has_template(wanted),
+            Seed::Backup(volume) | Seed::Restore { volume, .. } => volume.has_template(wanted),
             Seed::Volume { template, .. } => template == wanted,
         }
     }
@@ -53,6 +59,10 @@ impl Seed {
     pub fn apply(&self, claim: &mut Value) {
         match self {
             Seed::Backup(volume) => backup::restore_into(claim, volume),
+            Seed::Restore { volume, history } => {
+                backup::restore_into(claim, volume);
+                claim["metadata"]["annotations"][RESTORED] = json!(history.to_string());
+            }
             Seed::Volume { name, .. } => {
                 let spec = &mut claim["spec"];
                 spec["volumeName"] = json!(name);
@@ -123,16 +133,20 @@ pub fn replacement(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Seed>
         let peers = || pods.with(PodState::is_healthy).filter(|peer| *peer != ordinal);
         return copy_of(set, ordinal, peers().find(|peer| !leaders.contains(*peer)).or(peers().next()), plan);
     }
-    let names = set.claim_templates().map(|(name, _)| claims::name_of(set, name, ordinal));
-    let wanted: Claims = names.map(|name| (format!("{}/{name}", set.namespace()), Claim::default())).collect();
+    let mut wanted = Claims::new();
+    for (template, _) in set.claim_templates() {
+        let name = claims::name_of(set, template, ordinal);
+        let claim = Claim { history: history_of(set, ordinal, &name), ..Claim::default() };
+        wanted.insert(format!("{}/{name}", set.namespace()), claim);
+    }
+    let has_all = |point: &Point| {
+        wanted.iter().all(|(name, claim)| point.held.contains_key(name) && !claim.history.gives_up(point.time))
+    };
     let mut points = Vec::new();
     for key in set.view.index.backups.of_replica(&set.object.key, ordinal) {
         points.extend(Point::of_set_backup(&key.namespace, &key.name, &SetBackup::of(set.view.at(key)?).ok()?));
         // Nothing speaks against this one, so the planner would take no older one.
-        if points
-            .last()
-            .is_some_and(|point| !point.has_failed_drill() && wanted.keys().all(|claim| point.held.contains_key(claim)))
-        {
+        if points.last().is_some_and(|point| !point.has_failed_drill() && has_all(point)) {
             break;
         }
     }
@@ -140,7 +154,20 @@ pub fn replacement(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Seed>
     let source = chosen.sources.values().next().filter(|_| chosen.lost.is_empty())?;
     let mut volumes = BackupStatus::of(set.view.get(SET_BACKUP, set.namespace(), &source.point.name)?).volumes;
     volumes.retain(|volume| volume.ordinal == Some(ordinal));
-    Some(Seed::of_backup(volumes))
+    let restore = Restore { to: source.point.time, at: set.view.now, left: None };
+    let seed = |volume: CopiedClaim| Seed::Restore {
+        history: history_of(set, ordinal, &volume.claim).with(restore.clone()),
+        volume: volume.into(),
+    };
+    Some(volumes.into_iter().map(seed).collect())
+}
+
+/// Once a claim is given up, its volume has its history.
+fn history_of(set: &Set, ordinal: i64, name: &str) -> History {
+    let mut holders = lost_volume::abandoned(set, ordinal);
+    holders.retain(|volume| facts::volume::claim_of(volume).is_some_and(|claim| *claim.name == *name));
+    holders.extend(set.view.get(CLAIM, set.namespace(), name));
+    holders.iter().rev().find_map(|holder| holder.meta.annotation(RESTORED)).map(History::parse).unwrap_or_default()
 }
 
 fn copy_of(set: &Set, ordinal: i64, source: Option<i64>, plan: &mut Plan) -> Option<Vec<Seed>> {

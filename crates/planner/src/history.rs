@@ -1,0 +1,181 @@
+//! The restores that a claim has had. They tell which of its backups have data that its owner has since given up.
+//!
+//! The claim has them in an annotation. So that they outlive it, each place with backups gets them as [`Note`]s.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use jiff::{SignedDuration, Timestamp};
+use serde::{Deserialize, Serialize};
+use stead_json::Value;
+
+use crate::claims::Claims;
+use crate::clusters::Identity;
+use crate::listing::Backup;
+
+/// On a claim: its [`History`].
+pub const RESTORED: &str = "stead.local/restored-data";
+/// An annotation has the latest ones.
+const RESTORES_MAX: usize = 32;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Restore {
+    pub at: Timestamp,
+    /// The time of the data that the claim has got. The epoch stands for data that none of its backups has.
+    pub to: Timestamp,
+    /// The token of the copy that the claim has left, if that may come back.
+    pub left: Option<String>,
+}
+
+impl Restore {
+    fn parse(text: &str) -> Option<Restore> {
+        let (to, rest) = text.split_once(" at ")?;
+        let mut rest = rest.split(" leaving ");
+        Some(Restore { to: to.parse().ok()?, at: rest.next()?.parse().ok()?, left: rest.next().map(str::to_owned) })
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct History(BTreeSet<Restore>);
+
+impl History {
+    pub fn parse(text: &str) -> History {
+        History(text.rsplit(", ").take(RESTORES_MAX).filter_map(Restore::parse).collect())
+    }
+
+    pub fn of(claim: &Value) -> History {
+        History::parse(claim["metadata"]["annotations"][RESTORED].as_str().unwrap_or_default())
+    }
+
+    pub fn with(mut self, restore: Restore) -> History {
+        self.0.insert(restore);
+        self
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The restores that have led to today's data, the last one first. An undo goes back to before its restore.
+    fn in_force(&self) -> Vec<&Restore> {
+        let mut line: Vec<&Restore> = Vec::new();
+        for restore in self.0.iter().rev() {
+            if line.last().is_none_or(|later| restore.at <= later.to) {
+                line.push(restore);
+            }
+        }
+        line
+    }
+
+    pub fn gives_up(&self, time: Timestamp) -> bool {
+        self.in_force().iter().any(|restore| restore.to < time && time < restore.at)
+    }
+
+    /// The time of the oldest data that the claim has got.
+    pub fn origin(&self) -> Option<Timestamp> {
+        self.in_force().last().map(|restore| restore.to)
+    }
+
+    /// The last moment at which the claim had the copy with this token.
+    pub fn last_with(&self, token: &str) -> Option<Timestamp> {
+        let restore = self.0.iter().rfind(|restore| restore.left.as_deref() == Some(token))?;
+        restore.at.checked_sub(SignedDuration::from_nanos(1)).ok()
+    }
+
+    pub fn notes(self, cluster: &str, claim: &str) -> impl Iterator<Item = Note> {
+        self.0.into_iter().map(move |restore| Note { cluster: cluster.into(), claim: claim.into(), restore })
+    }
+}
+
+impl fmt::Display for History {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut entries = Vec::new();
+        for Restore { at, to, left } in self.0.iter().skip(self.0.len().saturating_sub(RESTORES_MAX)) {
+            let left = left.as_ref().map(|token| format!(" leaving {token}")).unwrap_or_default();
+            entries.push(format!("{to} at {at}{left}"));
+        }
+        f.write_str(&entries.join(", "))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Note {
+    /// The id of the cluster. What a rehearsal restores elsewhere says nothing about the original.
+    pub cluster: String,
+    /// `NAMESPACE/NAME`.
+    pub claim: String,
+    pub restore: Restore,
+}
+
+pub type Notes = BTreeSet<Note>;
+
+impl Note {
+    pub fn concerns(&self, backup: &Backup) -> bool {
+        let may_have_claim = backup.namespace.is_empty() || self.claim.split('/').next() == Some(&backup.namespace);
+        may_have_claim && backup.time < self.restore.at
+    }
+}
+
+/// By claim: what a cluster and its ancestors have noted.
+#[derive(Default)]
+pub struct Histories(BTreeMap<String, History>);
+
+impl Histories {
+    pub fn of(notes: &Notes, cluster: &Identity) -> Histories {
+        let mut all = Histories::default();
+        for note in notes.iter().filter(|note| note.cluster == cluster.id || cluster.ancestors.contains(&note.cluster))
+        {
+            all.0.entry(note.claim.clone()).or_default().0.insert(note.restore.clone());
+        }
+        all
+    }
+
+    /// The claims whose data of this time is given up.
+    pub fn given_up_at(&self, time: Timestamp) -> Vec<&String> {
+        self.0.iter().filter(|(_, history)| history.gives_up(time)).map(|(claim, _)| claim).collect()
+    }
+
+    /// Adds what has happened to the claims of a backup since. The restores of an earlier claim are not theirs.
+    pub fn add_to(&self, claims: &mut Claims) {
+        for (name, claim) in claims {
+            let noted = self.0.get(name).into_iter().flat_map(|history| &history.0);
+            claim.history.0.extend(noted.filter(|restore| Some(restore.at) >= claim.created).cloned());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).unwrap()
+    }
+
+    fn restore(to: i64, when: i64) -> Restore {
+        Restore { to: at(to), at: at(when), left: Some(format!("t{when}")) }
+    }
+
+    fn given_up(history: &History) -> Vec<i64> {
+        assert_eq!(History::parse(&history.to_string()), *history);
+        (1..12).filter(|second| history.gives_up(at(*second))).collect()
+    }
+
+    #[test]
+    fn restores_add_up_and_an_undo_cancels_one() {
+        let first = History::default().with(restore(1, 5));
+        assert_eq!(given_up(&first), [2, 3, 4]);
+        assert_eq!(given_up(&first.clone().with(restore(7, 9))), [2, 3, 4, 8]);
+        assert_eq!(given_up(&first.clone().with(restore(4, 8))), [5, 6, 7]);
+        let returned = Restore { to: first.last_with("t5").unwrap(), at: at(8), left: None };
+        assert_eq!(given_up(&first.with(returned)), [5, 6, 7]);
+    }
+
+    #[test]
+    fn a_rehearsal_gives_up_nothing_of_the_original() {
+        let notes = History::default().with(restore(1, 5)).notes("copy", "shop/data").collect();
+        let of = |id: &str| Histories::of(&notes, &Identity { id: id.into(), ..Identity::default() });
+        assert_eq!(of("copy").given_up_at(at(2)), ["shop/data"]);
+        assert!(of("original").given_up_at(at(2)).is_empty());
+    }
+}

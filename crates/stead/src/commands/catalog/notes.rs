@@ -1,0 +1,84 @@
+//! Records a restore on its claim and beside all backups, so that no later one brings back what this one gave up.
+
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use jiff::Timestamp;
+use stead_api::Key;
+use stead_backup_restic::{Access, Run, Task};
+use stead_client::Client;
+use stead_control::names::CLAIM;
+use stead_json::{Value, json};
+use stead_kinds::persistentvolume::identity::{RECORD, Record};
+use stead_planner::claims::name_of;
+use stead_planner::history::{History, Notes, RESTORED, Restore};
+
+use super::local;
+use crate::commands::backup::identity;
+use crate::commands::backup::repository::{self, during};
+use crate::complain;
+
+/// In a directory of archives, and for the backups on the cluster's own disks in the data directory.
+const FILE: &str = ".stead-restores.json";
+
+pub fn in_directory(directory: &Path) -> Result<Notes> {
+    let file = directory.join(FILE);
+    if !file.try_exists()? {
+        return Ok(Notes::new());
+    }
+    serde_json::from_slice(&std::fs::read(&file)?).with_context(|| format!("read {}", file.display()))
+}
+
+pub fn in_repository(access: &Access) -> Result<Notes> {
+    during("opening the repository", |watcher| access.run(&Task::ReadRestores, watcher))
+}
+
+/// The token of the copy that a volume has now.
+pub fn token_of(volume: &Value) -> Option<String> {
+    let record: Record = serde_json::from_str(volume["metadata"]["annotations"][RECORD].as_str()?).ok()?;
+    Some(record.identity.token).filter(|token| !token.is_empty())
+}
+
+/// Records that a claim has got the data of a time, or with `None` data that none of its backups has.
+pub fn add_to_claim(client: Client, claim: &Key, to: Option<Timestamp>, left: Option<String>) -> Result<()> {
+    let restore = Restore { to: to.unwrap_or(Timestamp::UNIX_EPOCH), at: stead_io::clock::now(), left };
+    let history = History::of(&client.object(claim)?.unwrap_or_default()).with(restore);
+    client.patch_object(claim, &json!({"metadata": {"annotations": {RESTORED: history.to_string()}}}))
+}
+
+/// Tells each place with backups what the claims have recorded. One that fails does not fail the restore.
+pub fn spread(client: Client, credentials: Option<&Path>) -> Result<()> {
+    let data_dir = client.data_dir;
+    let cluster = identity::of_running(data_dir)?.id;
+    let mut notes = Notes::new();
+    for (key, claim) in local::read(client, "", &[CLAIM])? {
+        notes.extend(History::of(&claim).notes(&cluster, &name_of(&key)));
+    }
+    if notes.is_empty() {
+        return Ok(());
+    }
+    let report = |place: &str, outcome: Result<()>| {
+        if let Err(error) = outcome {
+            complain!("stead: back up now, because {place} still takes the data from before for the newest: {error:#}");
+        }
+    };
+    let task = Task::NoteRestores(notes.clone());
+    let tell = |access: &Access| during("noting the restore", |watcher| access.run(&task, watcher));
+    report("this machine", add_to_directory(data_dir, &notes));
+    let repositories = repository::of_cluster(data_dir)?;
+    for access in &repositories {
+        report(&access.url, tell(access));
+    }
+    for place in super::other_places(data_dir, &repositories) {
+        if Access::is_url(&place) {
+            report(&place, repository::open(data_dir, &place, credentials, false).and_then(|opened| tell(&opened.0)));
+        } else {
+            report(&place, add_to_directory(Path::new(&place), &notes));
+        }
+    }
+    Ok(())
+}
+
+fn add_to_directory(directory: &Path, notes: &Notes) -> Result<()> {
+    stead_io::files::write_private(&directory.join(FILE), &serde_json::to_vec(&(notes | &in_directory(directory)?))?)
+}
