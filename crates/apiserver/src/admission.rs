@@ -22,6 +22,7 @@ mod pod;
 pub(crate) mod podsecurity;
 pub mod quota;
 mod rbac;
+pub(crate) mod sandbox;
 mod service;
 pub(crate) mod volume;
 
@@ -108,6 +109,7 @@ pub(crate) fn admit(ctx: &mut Context, request: &Request, pending: &mut PendingW
     node::restrict(ctx, request, pending)?;
     owners::permitted(ctx, request, pending)?;
     backup::guard(ctx, request, pending)?;
+    sandbox::adapt(ctx, pending)?;
     let rules = RULES.iter().find(|(storage, _)| *storage == pending.kind.storage).map(|(_, rules)| *rules);
     rules.unwrap_or_default().iter().try_for_each(|rule| rule(ctx, request, pending))
 }
@@ -119,6 +121,7 @@ pub(crate) fn check(
     pending: &mut PendingWrite,
     admission_output: &mut AdmissionOutput,
 ) -> Result<(), Status> {
+    sandbox::check(ctx, pending)?;
     let checks = match pending.part {
         Part::Whole => CHECKS.iter().find(|(storage, _)| *storage == pending.kind.storage).map(|(_, checks)| *checks),
         Part::EphemeralContainers => Some(&[podsecurity::pod as Check][..]),

@@ -31,6 +31,8 @@ pub struct Cluster {
     pub node_ports: std::ops::RangeInclusive<u16>,
     /// Off without the controller that makes the default accounts. Pods then need none, as under envtest.
     pub has_service_accounts: bool,
+    /// The data directory, if this cluster is a sandbox.
+    pub sandbox: Option<std::path::PathBuf>,
     pub domain: String,
     /// PEM of the cluster CA, published as the ConfigMap kube-root-ca.crt.
     pub ca_pem: String,

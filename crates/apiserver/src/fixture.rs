@@ -61,6 +61,7 @@ impl Server {
                 balancer_cidrs: Vec::new(),
                 node_ports: 30000..=32767,
                 has_service_accounts: true,
+                sandbox: None,
                 domain: "cluster.local".into(),
                 ca_pem: "CA".into(),
             },

@@ -51,6 +51,7 @@ fn change(ctx: &mut Context, request: &Request, admission_output: &mut Admission
     let resource = request.resource().ok_or_else(Status::method_not_allowed)?;
     let kind = target::resolve(ctx.registry, resource)?;
     access::authorize_request(ctx.store.snapshot(), request)?;
+    crate::admission::sandbox::protect_rules(ctx, request, kind.storage)?;
     options::check(request)?;
     if let Some(translated) = crate::built_in::translate(ctx.store.snapshot(), &kind, request)? {
         if translated.verb == Verb::Get {

@@ -149,6 +149,7 @@ impl InProcess {
             balancer_cidrs: Vec::new(),
             node_ports: 30000..=32767,
             has_service_accounts: true,
+            sandbox: None,
             domain: "cluster.local".into(),
             ca_pem: String::new(),
         };

@@ -1,6 +1,7 @@
 //! Pod.
 
 pub mod columns;
+pub mod confinement;
 pub mod containers;
 pub mod hook;
 pub mod placement;

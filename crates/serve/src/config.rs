@@ -26,6 +26,7 @@ pub mod neighbours;
 pub mod node_flags;
 pub mod oidc;
 mod renumber;
+pub mod sandbox;
 mod settle;
 mod several;
 
@@ -101,6 +102,7 @@ pub struct Config {
     /// Set on a server that is one of several.
     pub etcd: Option<EtcdOptions>,
     pub own_node: Option<OwnNode>,
+    pub sandbox: Option<sandbox::Sandbox>,
     pub local: local::LocalFlags,
 }
 
@@ -152,6 +154,7 @@ impl Config {
                 joined: None,
                 etcd: None,
                 own_node: None,
+                sandbox: None,
                 local: local::LocalFlags::new(),
             }
         });
@@ -209,6 +212,10 @@ impl Config {
         joined.or(self.own_node.as_ref().map(|own| (own.name.as_str(), own.range)))
     }
 
+    fn node_of_sandbox(&self, n: u32) -> Option<(&str, Cidr)> {
+        self.sandbox.as_ref()?.nodes.get(n as usize).map(|node| (node.name.as_str(), node.range))
+    }
+
     /// Reads the keys that encrypt the store, if it is encrypted.
     pub(crate) fn encryption(&self) -> Result<Option<Arc<Encryption>>> {
         Ok(self.encryption_config.as_deref().map(Encryption::load).transpose()?.map(Arc::new))
@@ -216,12 +223,14 @@ impl Config {
 
     /// The name of this machine's n-th node.
     pub fn node_name(&self, n: u32) -> String {
-        self.machine().map_or_else(|| node_name(n), |(name, _)| name.into())
+        self.node_of_sandbox(n).or(self.machine()).map_or_else(|| node_name(n), |(name, _)| name.into())
     }
 
     /// The n-th node's part of the pod range.
     pub fn node_cidr(&self, n: u32) -> Cidr {
-        self.machine().filter(|_| n == 0).map_or_else(|| self.part_of_pod_range(n), |(_, range)| range)
+        self.node_of_sandbox(n)
+            .or(self.machine().filter(|_| n == 0))
+            .map_or_else(|| self.part_of_pod_range(n), |(_, range)| range)
     }
 
     pub(crate) fn part_of_pod_range(&self, n: u32) -> Cidr {
@@ -265,7 +274,7 @@ impl Config {
             "loadBalancerCidrs": self.balancer_cidrs.iter().map(Cidr::to_string).collect::<Vec<_>>(),
             "listenAddress": self.listen_address, "joined": self.joined.as_ref().map(Joined::to_json), "dnsIp": self.dns_ip.to_string(), "domain": self.domain,
             "etcd": self.etcd.as_ref().map(EtcdOptions::to_json), "ownNode": self.own_node.as_ref().map(OwnNode::to_json),
-            "siteAddress": self.site_address,
+            "siteAddress": self.site_address, "sandbox": self.sandbox.as_ref().map(sandbox::Sandbox::to_json),
             "flags": self.local, "evictionHard": self.eviction_hard.to_string(), "encryptionConfig": self.encryption_config,
             "movedFrom": self.moved_from.map(|(services, pods)| [services.to_string(), pods.to_string()])})
     }
@@ -278,6 +287,11 @@ impl Config {
             joined: if value["joined"].is_null() { None } else { Some(Joined::of_json(&value["joined"])?) },
             etcd: if value["etcd"].is_null() { None } else { Some(EtcdOptions::of_json(&value["etcd"])?) },
             own_node: if value["ownNode"].is_null() { None } else { Some(OwnNode::of_json(&value["ownNode"])?) },
+            sandbox: if value["sandbox"].is_null() {
+                None
+            } else {
+                Some(sandbox::Sandbox::of_json(&value["sandbox"])?)
+            },
             local: stead_json::from_value::<Option<_>>(value["flags"].clone()).ok()?.unwrap_or_default(),
             api_port: number("apiPort")?.try_into().ok()?,
             nodes: number("nodes")?.try_into().ok()?,
@@ -387,7 +401,7 @@ pub(crate) fn check_name(name: &str) -> Result<()> {
 /// A backup has its objects, so it is restored as a single server.
 pub fn copy_settings(data_dir: &Path, to: &Path) -> Result<()> {
     let config = Config::read(data_dir)?.context("the cluster's settings are missing")?;
-    Config { etcd: None, ..config }.save(to).context("copy the cluster's settings")
+    Config { etcd: None, sandbox: None, ..config }.save(to).context("copy the cluster's settings")
 }
 
 /// `Some(None)` stands for the value `none`.

@@ -133,6 +133,9 @@ pub(crate) fn node_numbers(data_dir: &Path) -> Vec<u32> {
     if machine_name(data_dir).is_some() {
         return vec![0];
     }
+    if let Ok(Some(Config { sandbox: Some(_), nodes, .. })) = Config::read(data_dir) {
+        return (0..nodes).collect();
+    }
     let entries = std::fs::read_dir(data_dir.join("nodes")).into_iter().flatten().flatten();
     let number = |name: &str| name.rsplit('-').next()?.parse().ok().filter(|n| node_name(*n) == name);
     let mut all: Vec<u32> = entries.filter_map(|entry| number(entry.file_name().to_str()?)).collect();

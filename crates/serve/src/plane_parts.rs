@@ -87,6 +87,7 @@ pub(crate) fn cluster(config: &Config, pki: &Pki) -> Cluster {
         has_service_accounts: config.controllers().is_ok_and(|all| {
             all.iter().any(|one| one.name == stead_control::controllers::cluster::namespace::CONTROLLER.name)
         }),
+        sandbox: config.sandbox.as_ref().map(|sandbox| sandbox.data_dir.clone()),
         domain: config.domain.clone(),
         ca_pem: pki.ca_pem().to_string(),
     }

@@ -37,7 +37,12 @@ pub fn prepare(server: &Arc<dyn Server>, request: ArchiveRequest) -> Result<Prep
     };
     let pods = moment.objects.list(stead_control::names::POD, "").map(|pod| pod.value());
     let loaded_images = crate::repository::loaded_images(&**server, pods);
-    let manifest = Manifest { time: Some(moment.time), loaded_images, ..manifest };
+    let manifest = Manifest {
+        time: Some(moment.time),
+        loaded_images,
+        layout: Some(crate::repository::layout(&**server)),
+        ..manifest
+    };
     let directory = workspace.directory();
     let objects = write_record(server.data_dir(), &directory, &moment.objects, &manifest)?;
     server.copy_settings(&directory)?;

@@ -23,6 +23,7 @@ use stead_transfer::FailureKind;
 use stead_transfer::job::{self, Record};
 use stead_transfer::jobs::opening::access_to;
 use stead_transfer::jobs::set_backup::member;
+use stead_transfer::layout::Layout;
 use stead_transfer::limits::PRUNE_LOCK_TIMEOUT;
 use stead_transfer::protocol::{Answer, SetRecord};
 
@@ -32,6 +33,7 @@ use crate::Server;
 const SET_BACKUP_FILE: &str = "setbackup.json";
 const CONFIGURATION_FILE: &str = "configuration.json";
 const OBJECTS_FILE: &str = "objects.json";
+pub const LAYOUT_FILE: &str = "layout.json";
 const IMAGES_FILE: &str = "images.json";
 
 /// Runs a task, and gives its error the kind that jobs act on.
@@ -79,6 +81,7 @@ fn stage_record(server: &dyn Server, to: &Path, record: Record) -> Result<usize>
         Record::Cluster { objects, mut manifest } => {
             manifest.own_nodes = node_names(server.data_dir());
             manifest.loaded_images = loaded_images(server, objects.list(POD, "").map(|pod| pod.value()));
+            manifest.layout = Some(layout(server));
             server.copy_settings(to)?;
             write_record(server.data_dir(), to, &objects, &manifest)
         }
@@ -88,9 +91,15 @@ fn stage_record(server: &dyn Server, to: &Path, record: Record) -> Result<usize>
             stead_io::files::write_private(&to.join(OBJECTS_FILE), &serde_json::to_vec(&record.objects)?)?;
             let images = loaded_images(server, record.objects.into_iter().map(|(_, object)| object));
             fs::write(to.join(IMAGES_FILE), serde_json::to_vec(&images)?)?;
+            fs::write(to.join(LAYOUT_FILE), serde_json::to_vec(&layout(server))?)?;
             Ok(1)
         }
     }
+}
+
+pub(crate) fn layout(server: &dyn Server) -> Layout {
+    let description = stead_client::profile::description(server.data_dir());
+    Layout::of(&description, server.snapshot().list(stead_control::names::NODE, "").map(|node| node.value()))
 }
 
 pub(crate) fn loaded_images(server: &dyn Server, pods: impl Iterator<Item = Value>) -> BTreeSet<String> {

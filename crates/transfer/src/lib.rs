@@ -6,6 +6,7 @@
 pub mod context;
 pub mod job;
 pub mod jobs;
+pub mod layout;
 pub mod limits;
 pub mod manifest;
 pub mod moment;

@@ -35,6 +35,8 @@ pub struct Manifest {
     /// The images of its pods that were loaded from files. The backup has only their names.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub loaded_images: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub layout: Option<crate::layout::Layout>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -116,7 +116,7 @@ fn in_use(neighbours: Option<&Neighbours>) -> (Vec<Use>, Vec<Cidr>) {
     (uses, taken)
 }
 
-fn fresh_id() -> Result<String> {
+pub(super) fn fresh_id() -> Result<String> {
     Ok(format!("{:06x}", stead_io::random::number()? & 0xff_ffff))
 }
 

@@ -13,7 +13,7 @@ use stead_planner::point::Point;
 use stead_planner::target::Target;
 use stead_store_disk::exported;
 use stead_transfer::saved::Saved;
-use stead_transfer_io::repository::set_record_in;
+use stead_transfer_io::repository::{LAYOUT_FILE, set_record_in};
 
 use super::Query;
 use super::local::Snapshots;
@@ -128,7 +128,10 @@ impl Entry {
         } else {
             self.holder.unpack_record(scratch)?;
             if !self.point.scope.is_cluster() {
-                return Ok(Saved::of_set(&set_record_in(scratch)?, &mut self.point)?);
+                let mut saved = Saved::of_set(&set_record_in(scratch)?, &mut self.point)?;
+                saved.manifest.layout =
+                    serde_json::from_slice(&fs::read(scratch.join(LAYOUT_FILE)).unwrap_or_default()).ok();
+                return Ok(saved);
             }
             contents.manifest = parse_manifest(File::open(scratch.join(manifest::FILE))?)?;
             contents.read_objects(File::open(scratch.join(exported::FILE))?, Some(namespace))?;

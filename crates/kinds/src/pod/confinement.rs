@@ -1,0 +1,64 @@
+//! Takes from a pod all by which a copy could touch its original: the node's namespaces, ports and files, and every
+//! volume that is neither a claim nor the pod's own.
+
+use stead_json::{Value, json};
+
+use crate::defaulting::put;
+
+const OWN_VOLUMES: [&str; 8] =
+    ["configMap", "secret", "projected", "downwardAPI", "emptyDir", "image", "persistentVolumeClaim", "ephemeral"];
+/// Those of the Pod Security level baseline, and the three with which databases lock memory and set limits.
+const CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE SETFCAP SETGID \
+                            SETPCAP SETUID SYS_CHROOT IPC_LOCK SYS_NICE SYS_RESOURCE";
+pub const CONTAINERS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
+
+/// Changes the spec of a pod. Returns the names of the volumes that are empty now.
+///
+/// # Errors
+/// Why the pod cannot be isolated.
+pub fn confine(pod: &mut Value) -> Result<Vec<String>, String> {
+    if items(pod, "resourceClaims").next().is_some() {
+        return Err("pods with resourceClaims cannot be isolated".into());
+    }
+    for field in ["hostNetwork", "hostPID", "hostIPC"] {
+        put(pod, field, None);
+    }
+    for field in CONTAINERS {
+        items(pod, field).try_for_each(confine_container)?;
+    }
+    let mut emptied = Vec::new();
+    for volume in items(pod, "volumes") {
+        if OWN_VOLUMES.iter().all(|source| volume.get(*source).is_none_or(Value::is_null)) {
+            emptied.push(empty(volume));
+        }
+    }
+    Ok(emptied)
+}
+
+/// Returns the volume's name.
+pub fn empty(volume: &mut Value) -> String {
+    *volume = json!({"name": volume["name"], "emptyDir": {}});
+    volume["name"].as_str().unwrap_or_default().to_owned()
+}
+
+fn confine_container(container: &mut Value) -> Result<(), String> {
+    let name = container["name"].clone();
+    let security = container["securityContext"].clone();
+    if security["privileged"] == true || security["procMount"] == "Unmasked" {
+        return Err(format!("container {name} is privileged, so it cannot be isolated"));
+    }
+    for added in security["capabilities"]["add"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        if !CAPABILITIES.split(' ').any(|known| known.eq_ignore_ascii_case(added.trim_start_matches("CAP_"))) {
+            return Err(format!("container {name} has the capability {added}, so it cannot be isolated"));
+        }
+    }
+    for port in items(container, "ports") {
+        put(port, "hostPort", None);
+        put(port, "hostIP", None);
+    }
+    Ok(())
+}
+
+pub fn items<'a>(holder: &'a mut Value, field: &str) -> impl Iterator<Item = &'a mut Value> + use<'a> {
+    holder.as_object_mut().and_then(|fields| fields.get_mut(field)?.as_array_mut()).into_iter().flatten()
+}
