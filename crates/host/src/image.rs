@@ -4,6 +4,7 @@ pub mod artifact;
 pub mod built_in;
 mod config;
 pub mod http;
+mod lending;
 pub mod load;
 pub mod mirrors;
 pub mod platform;

@@ -8,6 +8,7 @@ mod delegation;
 pub(crate) mod ids;
 pub(crate) mod keeper;
 mod mounts;
+pub mod sealed;
 mod uplink;
 
 use std::fs::{self, File};
@@ -34,7 +35,7 @@ const RETRY: Duration = Duration::from_millis(5);
 
 struct Inside {
     keeper: Mutex<UnixStream>,
-    /// As the machine knows this process.
+    /// The PID in the host's namespace.
     pid: u32,
 }
 
@@ -86,8 +87,12 @@ impl Keeper {
     }
 
     fn start(data_dir: &Path, lock: File) -> io::Result<()> {
-        let cgroup = delegation::obtain();
-        ids::enter_new_namespace(data_dir)?;
+        // Root's sandboxes use the machine's cgroups. In the namespaces of a cluster, systemd would mistake the PID.
+        let is_nested = user::is_mapped() && crate::run_dir(".clusters").exists();
+        let cgroup = if user::is_root() || is_nested { None } else { delegation::obtain() };
+        if !user::is_root() {
+            ids::enter_new_namespace(data_dir)?;
+        }
         let mut command = Command::new("/proc/self/exe");
         command.args(["shim", "keeper"]).arg(std::path::absolute(data_dir)?).args(cgroup);
         let mut child = command.stdin(lock).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
@@ -98,7 +103,7 @@ impl Keeper {
             let hint = ids::restriction().unwrap_or_else(|| "in a container, pods need --privileged".into());
             return Err(io::Error::other(format!("set up the namespaces for pods: {said}; {hint}")));
         }
-        ids::record(data_dir)
+        if user::is_root() { Ok(()) } else { ids::record(data_dir) }
     }
 
     fn enter_user_namespace(&self) -> io::Result<()> {
@@ -224,7 +229,9 @@ fn remedy_for_controllers(missing: &[&str], kernel_command_line: &str) -> String
 
 /// Inside: why pods reach nothing outside of the cluster, with the remedy.
 pub fn lack_of_uplink() -> Option<String> {
-    if uplink::is_up() {
+    if sealed::is_inside() {
+        return Some("this is a sandbox, and reaches no other host; `stead image pull` brings it images".into());
+    } else if uplink::is_up() {
         return None;
     }
     let why = fs::read_to_string(crate::run_dir(uplink::FAULT))

@@ -4,6 +4,8 @@ use std::io;
 
 /// In the data directory of a cluster that runs pods without root: the ids that own its files.
 pub const SUBORDINATE_IDS: &str = "subordinate-ids.json";
+/// In the data directory of a sandbox, which has such namespaces also with root.
+pub const SANDBOX: &str = "sandbox.json";
 /// In that directory, for as long as the cluster's namespaces exist.
 pub const KEEPER_SOCKET: &str = "run/keeper.sock";
 
@@ -37,4 +39,8 @@ pub fn require_mapped(uid: u32, gids: &[u32]) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+pub fn is_sandbox(data_dir: &std::path::Path) -> bool {
+    data_dir.join(SANDBOX).exists()
 }

@@ -63,7 +63,7 @@ pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Option<R
             Ok(changed) => json_response(json!(changed)),
             Err(why) => refusal(http::StatusCode::INTERNAL_SERVER_ERROR, &why),
         }),
-        network::FORWARDS if rootless::is_inside() => {
+        network::FORWARDS if rootless::is_inside() && !rootless::sealed::is_inside() => {
             let head = server.plane.head();
             let port = forwards::open(server.admin.data_dir.get()?, &head.store.snapshot, query?.parse().ok()?);
             Some(outcome(port.map(|port| json!(port))))

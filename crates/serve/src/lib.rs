@@ -39,6 +39,7 @@ pub mod refusals;
 pub mod registry;
 mod remote_effects;
 pub mod run;
+pub mod sandboxes;
 mod server;
 pub mod servers;
 pub mod settings;

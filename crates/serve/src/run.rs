@@ -40,7 +40,7 @@ use crate::{Role, Server, recovery, settings};
 ///
 /// `follow`: updates the users' kubeconfigs.
 pub fn run(options: &Options, follow: Follow) -> Result<()> {
-    avoid_oom_killer();
+    set_oom_score(&options.data_dir);
     let mut starter = Starter::connect(options.notify.as_deref());
     let started = match Config::read(&options.data_dir) {
         Ok(Some(Config { joined: Some(_), .. })) => {
@@ -69,8 +69,10 @@ pub fn run(options: &Options, follow: Follow) -> Result<()> {
 }
 
 /// Takes the kubelet's score, which is below that of every pod. Without `CAP_SYS_RESOURCE` the kernel refuses that.
-fn avoid_oom_killer() {
-    if let Err(error) = std::fs::write("/proc/self/oom_score_adj", "-999") {
+/// A sandbox and its pods are the first that the kernel kills.
+fn set_oom_score(dir: &Path) {
+    let score = if stead_io::user::is_sandbox(dir) { "1000" } else { "-999" };
+    if let Err(error) = std::fs::write("/proc/self/oom_score_adj", score) {
         tracing::debug!("the server keeps its OOM score: {error}");
     }
 }
@@ -202,6 +204,7 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let is_rootless = stead_host::rootless::is_inside();
     if is_rootless
+        && config.sandbox.is_none()
         && config.nodes > 0
         && let Err(error) = crate::admin::forwards::start(dir, config.node_ip(0))
     {
@@ -247,6 +250,7 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
         crate::site::holder::start(&server, &config, runtime.handle());
     }
     task::spawn_on(runtime.handle(), crate::fills::keep(Arc::clone(&server)));
+    task::spawn_on(runtime.handle(), crate::sandboxes::sweep(dir.clone()));
     task::spawn_on(runtime.handle(), listen::admin(Arc::clone(&server), admin_socket));
     task::spawn_on(runtime.handle(), recovery::rivals::watch(Arc::clone(&server), dir.clone(), timeline));
     recovery::given_up::save_in_background(&server, &config, dir);

@@ -47,7 +47,7 @@ fn is_new_cluster_of_user(data_dir: &Path) -> bool {
 }
 
 pub fn enter(data_dir: &Path) -> Result<()> {
-    if user::is_rootless_cluster(data_dir) {
+    if user::is_rootless_cluster(data_dir) || user::is_sandbox(data_dir) {
         rootless::enter(data_dir, Session::Keep)?;
     }
     Ok(())

@@ -18,6 +18,7 @@ const ADMINISTRATOR: &[u8] = b"\x55\x04\x03\x0c\x10kubernetes-admin";
 /// Adds or replaces the entries, makes the context the current one, and returns its name.
 pub fn merge(config: &mut Value, own: &OwnKubeconfig) -> String {
     let name = context_name(config, own);
+    let sandbox = namespace_of_sandbox(&own.data_dir);
     for (list, inner) in LISTS {
         let mut value = own.config[list][0][inner].clone();
         if inner == "context" {
@@ -26,11 +27,22 @@ pub fn merge(config: &mut Value, own: &OwnKubeconfig) -> String {
             value = before.map(|one| one[inner].clone()).filter(Value::is_object).unwrap_or_else(|| json!({}));
             value["cluster"] = json!(name);
             value["user"] = json!(name);
+            if let Some(namespace) = sandbox.as_ref().filter(|_| value["namespace"].is_null()) {
+                value["namespace"] = namespace.clone();
+            }
         }
         set(config, list, &name, json!({"name": name, inner: value}));
     }
-    config["current-context"] = json!(name);
+    // A sandbox has the names of the original, so only one who asks for it may get it.
+    if sandbox.is_none() || config["current-context"].as_str().is_none_or(str::is_empty) {
+        config["current-context"] = json!(name);
+    }
     name
+}
+
+fn namespace_of_sandbox(data_dir: &Path) -> Option<Value> {
+    let record = std::fs::read(data_dir.join(stead_io::user::SANDBOX)).ok()?;
+    Some(serde_json::from_slice::<Value>(&record).ok()?["namespace"].clone())
 }
 
 /// Updates the certificate authority, the port of a loopback address and the administrator's certificate. Returns false
@@ -143,6 +155,13 @@ fn entries_mut<'a>(config: &'a mut Value, list: &str) -> impl Iterator<Item = &'
 fn context_name(config: &Value, own: &OwnKubeconfig) -> String {
     if let Some(known) = names(config, own).into_iter().next() {
         return known;
+    }
+    if stead_io::user::is_sandbox(&own.data_dir) {
+        let mut name = format!("sandbox-{}", own.data_dir.file_name().unwrap_or_default().display());
+        while LISTS.iter().any(|(list, _)| entries(config, list).any(|one| one["name"] == *name)) {
+            name += "-2";
+        }
+        return name;
     }
     let server = &own.cluster()["cluster"]["server"];
     if let Some(profile) = crate::profile::name_of(&own.data_dir).filter(|name| *name != NAME) {

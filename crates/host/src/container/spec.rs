@@ -198,7 +198,8 @@ impl Limits {
         let bounding = bounding.and_then(|h| u64::from_str_radix(h.trim(), 16).ok()).unwrap_or(0);
         let own = std::fs::read_to_string("/proc/self/oom_score_adj")?.trim().parse().unwrap_or(0);
         // Lowering the score below that of this process needs CAP_SYS_RESOURCE (24).
-        let oom_score_adj_min = if bounding & (1 << 24) != 0 && stead_io::user::is_root() { -1000 } else { own };
+        let may_lower = bounding & (1 << 24) != 0 && stead_io::user::is_root() && !crate::rootless::sealed::is_inside();
+        let oom_score_adj_min = if may_lower { -1000 } else { own };
         let cgroups = Cgroups::detect()?;
         let device_rules = stead_io::user::is_mapped() || devices::are_supported(&cgroups);
         Ok(Limits { bounding, oom_score_adj_min, device_rules, are_cgroups_imitated: cgroups.are_imitated })

@@ -25,6 +25,7 @@ use stead_node::image::access::PullRecord;
 use stead_node::image::name::{ImageName, is_hash};
 
 use crate::image::built_in::{self, BUILT_IN};
+use crate::image::lending::Lender;
 use crate::image::{sha256, users};
 use crate::{mount, record};
 
@@ -58,6 +59,7 @@ pub struct ImageStore {
     dir: PathBuf,
     state: Mutex<State>,
     next_temporary: AtomicU64,
+    lender: Option<Lender>,
 }
 
 /// An unpacked layer that has not been added to the store yet. Dropping it deletes it.
@@ -132,7 +134,12 @@ impl ImageStore {
         mount::restrict_to_owner(dir).map_err(at("restrict access"))?;
         forget_damaged(dir).map_err(at("look for damage"))?;
         let state = read_state(dir).map_err(at("names"))?;
-        let store = ImageStore { dir: dir.to_path_buf(), state: Mutex::new(state), next_temporary: AtomicU64::new(0) };
+        let store = ImageStore {
+            dir: dir.to_path_buf(),
+            state: Mutex::new(state),
+            next_temporary: AtomicU64::new(0),
+            lender: Lender::of(dir)?,
+        };
         store.remove_unused().map_err(at("layers"))?;
         Ok(store)
     }
@@ -171,11 +178,18 @@ impl ImageStore {
 
     /// Finds an image by name or id. Creates the built-in image if that is requested.
     pub fn find(&self, image: &str) -> Result<Option<Image>, ImageError> {
+        match (self.find_own(image)?, &self.lender) {
+            (None, Some(lender)) => lender.lend(image, self),
+            (found, _) => Ok(found),
+        }
+    }
+
+    fn find_own(&self, image: &str) -> Result<Option<Image>, ImageError> {
         if let Some(id) = as_id(image) {
             return Ok(self.image(&id));
         }
         let name = parse(image)?;
-        if name.to_string() == BUILT_IN {
+        if name.to_string() == BUILT_IN && self.lender.is_none() {
             return self.built_in().map(Some);
         }
         let state = self.state();
@@ -233,7 +247,7 @@ impl ImageStore {
         Ok(self.layers(id))
     }
 
-    fn layer_dir(&self, diff_id: &str) -> PathBuf {
+    pub(super) fn layer_dir(&self, diff_id: &str) -> PathBuf {
         layer_dir(&self.dir, diff_id)
     }
 

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::WaitOptions;
 
-use super::{mounts, uplink};
+use super::{mounts, sealed, uplink};
 use crate::cgroup::imitation;
 use crate::mount::DirFd;
 use crate::shim::protocol::send;
@@ -55,7 +55,9 @@ pub fn main(data_dir: &Path, cgroup: Option<&str>) -> io::Result<()> {
 
 impl Keeper {
     fn start(data_dir: &Path, cgroup: Option<&str>) -> io::Result<Keeper> {
-        sys::unshare(libc::CLONE_NEWPID | libc::CLONE_NEWCGROUP | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS)?;
+        let sandbox = Some(data_dir).filter(|data_dir| stead_io::user::is_sandbox(data_dir));
+        let own_cgroups = if stead_io::user::is_root() { 0 } else { libc::CLONE_NEWCGROUP };
+        sys::unshare(libc::CLONE_NEWPID | own_cgroups | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS)?;
         if let Fork::Parent(_) = sys::fork_single_threaded()? {
             sys::exit_now(0);
         }
@@ -71,14 +73,19 @@ impl Keeper {
         // This thread keeps the machine's mounts. Its program has to be born in the keeper's final cgroup.
         thread::Builder::new().spawn(move || may_start.recv().map(|()| uplink::keep(&for_uplink, &failed)))?;
         thread::Builder::new().spawn(reap)?;
+        if let Some(sandbox) = sandbox.map(Path::to_owned) {
+            thread::Builder::new().spawn(move || sealed::end_with_warden(&sandbox))?;
+        }
         let machine_proc = File::open("/proc")?;
         sys::unshare(libc::CLONE_NEWNS)?;
         let mut descriptors: Vec<OwnedFd> = on_thread(|| {
             sys::setns(network.as_fd(), libc::CLONE_NEWNET)?;
             sys::bring_loopback_up()?;
-            mounts::prepare(cgroup.is_some())?;
-            let _ = go.send(());
-            wait_for_uplink(failures)?;
+            mounts::prepare(cgroup.is_some(), sandbox)?;
+            if sandbox.is_none() {
+                let _ = go.send(());
+                wait_for_uplink(failures)?;
+            }
             NAMESPACES.iter().map(|kind| Ok(File::open(format!("/proc/thread-self/ns/{kind}"))?.into())).collect()
         })?;
         descriptors.push(machine_proc.into());

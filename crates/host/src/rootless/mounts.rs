@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use rustix::mount::{MountFlags, MountPropagationFlags, mount_change, mount_remount};
 
-use super::{delegation, uplink};
+use super::{delegation, sealed, uplink};
 use crate::cgroup::{self, Cgroups};
 use crate::mount::{DirFd, attach, open_tree};
 
@@ -19,19 +19,15 @@ fn mount(kind: &str, target: &str, options: &std::ffi::CStr) -> io::Result<()> {
 }
 
 /// The calling thread has to be in the cluster's network namespace, which `/sys` then shows.
-pub fn prepare(has_cgroup: bool) -> io::Result<()> {
-    let resolver = crate::network::resolver::of_node()?;
+pub fn prepare(has_cgroup: bool, sandbox: Option<&Path>) -> io::Result<()> {
+    // The machine's search domains would only make lookups in a sandbox fail.
+    let resolver = if sandbox.is_some() { String::new() } else { crate::network::resolver::of_node()? };
     // In a shell of `stead ssh`, these mounts would otherwise cover those of that shell's cluster.
     mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
+    sandbox.map_or(Ok(()), sealed::drop_foreign_mounts)?;
     mount("proc", "/proc", c"")?;
-    mount("sysfs", "/sys", c"")?;
-    mount("cgroup2", cgroup::ROOT, c"")?;
-    if has_cgroup {
-        Cgroups::detect()?.join(delegation::LEAF)?;
-    } else {
-        mount_remount(cgroup::ROOT, PLAIN | MountFlags::BIND | MountFlags::RDONLY, "")?;
-    }
-    replace_run()?;
+    replace_sys(has_cgroup)?;
+    replace_run(sandbox)?;
     if Path::new("/var/log").is_dir() {
         // On so small a file system the node keeps only links to the logs.
         mount("tmpfs", "/var/log", c"mode=755,size=64m")?;
@@ -45,14 +41,34 @@ pub fn prepare(has_cgroup: bool) -> io::Result<()> {
     Ok(mount_change("/", MountPropagationFlags::SHARED | MountPropagationFlags::REC)?)
 }
 
-/// Mounts a writable `/run` that still shows the machine's entries, such as removable disks.
-fn replace_run() -> io::Result<()> {
+fn replace_sys(has_cgroup: bool) -> io::Result<()> {
+    let of_machine = stead_io::user::is_root().then(|| open_tree(cgroup::ROOT.as_ref(), true)).transpose()?;
+    mount("sysfs", "/sys", c"")?;
+    if let Some(cgroups) = of_machine {
+        return attach(&cgroups, cgroup::ROOT.as_ref());
+    }
+    mount("cgroup2", cgroup::ROOT, c"")?;
+    if has_cgroup {
+        return Cgroups::detect()?.join(delegation::LEAF);
+    }
+    Ok(mount_remount(cgroup::ROOT, PLAIN | MountFlags::BIND | MountFlags::RDONLY, "")?)
+}
+
+/// Mounts a writable `/run` that still shows the machine's entries, such as removable disks. A sandbox does not
+/// get the sockets of the machine's services, such as its firewall.
+fn replace_run(sandbox: Option<&Path>) -> io::Result<()> {
     let covered = DirFd::open("/run".as_ref())?;
     mount("tmpfs", "/run", c"mode=755")?;
     fs::create_dir(crate::run_dir(""))?;
+    if sandbox.is_some() {
+        fs::write(crate::run_dir(sealed::MARK), "")?;
+    }
     for entry in fs::read_dir(covered.path())?.flatten().filter(|entry| entry.file_name() != "stead") {
-        // An entry may go meanwhile.
-        let _ = show(&entry, &Path::new("/run").join(entry.file_name()));
+        let place = Path::new("/run").join(entry.file_name());
+        if sandbox.is_none_or(|sandbox| sandbox.starts_with(&place)) {
+            // An entry may go meanwhile.
+            let _ = show(&entry, &place);
+        }
     }
     Ok(())
 }

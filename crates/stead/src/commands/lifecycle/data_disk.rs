@@ -82,6 +82,9 @@ pub fn require(data_dir: &Path) -> Result<()> {
 
 /// Records where the directory is, and drops the records of deleted clusters.
 pub fn note(data_dir: &Path) -> Result<()> {
+    if stead_io::user::is_sandbox(data_dir) {
+        return Ok(());
+    }
     let Some((now, directory)) = Place::of(data_dir).zip(directory()) else { return Ok(()) };
     let mut is_recorded = false;
     for (file, known) in records() {
