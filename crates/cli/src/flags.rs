@@ -15,6 +15,7 @@ mod machines;
 pub(crate) mod minikube;
 mod protect;
 mod recover;
+mod sandbox;
 mod server;
 mod testing;
 
@@ -28,6 +29,7 @@ pub use machines::{Certificates, Join, Migrate, Token};
 pub use minikube::MinikubeFlags;
 pub use protect::{AddRepository, Backups, Drill, Place, Protect, Repositories};
 pub use recover::Recover;
+pub use sandbox::{CreateSandbox, Sandboxes};
 pub use server::{EtcdFlags, ServerFlags};
 pub use testing::{Checkpoint, Contents, Reset, Run, Wait, WaitFor};
 
@@ -83,7 +85,10 @@ pub enum Command {
     Backup(Backup),
     /// List every restore point, with its size and its drill
     Backups(Backups),
-    /// Prove a backup by restoring it beside the original
+    /// Run a copy of an application in a private cluster that reaches nothing
+    #[command(subcommand)]
+    Sandbox(Sandboxes),
+    /// Try a backup by restoring it into a sandbox
     Drill(Drill),
     /// Read a repository or an archive through, and check it
     Verify(Place),

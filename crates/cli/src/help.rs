@@ -30,6 +30,7 @@ const GROUPS: &[Group] = &[
             "protect",
             "backups",
             "restore",
+            "sandbox",
             "recover",
             "backup",
             "drill",

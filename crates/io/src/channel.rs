@@ -181,6 +181,17 @@ impl Drop for Channel {
     }
 }
 
+/// Sends frames of data.
+impl io::Write for &Channel {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        self.send_data(data).map(|()| data.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 impl Frame {
     pub fn message<T: DeserializeOwned>(self) -> Result<T> {
         let Frame::Message(json) = self else { bail!("data came in place of a message") };

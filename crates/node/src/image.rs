@@ -142,7 +142,7 @@ fn waiting(image: &str, retry: &Retry, now: Timestamp) -> Waiting {
 }
 
 /// The credentials for the image's repository in the pod's pull secrets.
-fn credentials(pod: &Pod, image: &str, snapshot: &Snapshot) -> Option<Credentials> {
+pub fn credentials(pod: &Pod, image: &str, snapshot: &Snapshot) -> Option<Credentials> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let repository = repository(image)?;
     let references = pod.spec.as_ref()?.image_pull_secrets.iter().flatten();

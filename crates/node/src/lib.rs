@@ -41,7 +41,7 @@ pub mod volume_store;
 pub use agent::NodeAgent;
 pub use agent::messages::{Input, Output, RequestId};
 pub use config::{NodeConfig, Threshold, node_user};
-pub use eviction::thresholds::EvictionHard;
+pub use eviction::thresholds::{EvictionHard, Resource};
 pub use volume::directory_owner::node_of_directory;
 pub use volume::reclaim::is_being_reclaimed;
 pub use volume::{DIRECTORY_FINALIZER, DIRECTORY_PROVISIONER};

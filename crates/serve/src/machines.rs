@@ -7,7 +7,7 @@
 pub mod admission;
 pub mod certificate;
 mod feed;
-mod images;
+pub(crate) mod images;
 pub mod lease;
 pub mod own_node;
 pub mod paths;

@@ -239,6 +239,11 @@ impl stead_transfer_io::Server for Volumes {
         crate::config::copy_settings(&self.data_dir, to)
     }
 
+    fn fetch_image(&self, image: &str) -> Result<()> {
+        let own = self.hosts.values().next().context("this server has no node")?;
+        crate::machines::images::fetch_for_sandbox(&self.server()?, &self.runtime, own, image)
+    }
+
     fn connect(&self, node: &str, route: Route) -> Result<Option<UnixStream>> {
         self.runtime.block_on(connect(&*self.server()?, node, route))
     }

@@ -32,6 +32,7 @@ pub mod repair;
 pub mod repository;
 pub mod restore;
 pub mod run;
+pub mod sandbox;
 pub mod service;
 pub mod status;
 pub mod support;
@@ -92,6 +93,7 @@ pub fn perform(command: Command) -> Result<()> {
         Command::Protect(asked) => protect::run(&asked),
         Command::Backup(asked) => backup::run(asked).map_err(advise),
         Command::Backups(asked) => backups::run(&asked).map_err(advise),
+        Command::Sandbox(asked) => sandbox::run(&asked).map_err(advise),
         Command::Drill(asked) => backup::drill::of_target(&asked),
         Command::Verify(place) => backup::run(stead_cli::flags::Backup {
             verify: Some(place.name.clone().into()),

@@ -43,6 +43,10 @@ pub fn main() -> ExitCode {
         }
         Some("server") => server::main(rest),
         Some(commands::run::KEEPER) => report(commands::run::keep(rest)),
+        Some(commands::sandbox::warden::COMMAND) => report(commands::sandbox::warden::main(rest)),
+        Some(stead_serve::sandboxes::SWEEPER) => {
+            report(rest.iter().try_for_each(|dir| commands::sandbox::removal::sweep(dir.as_ref())))
+        }
         Some(commands::run::supervisor::COMMAND) => finish(commands::run::supervisor::main(rest)),
         Some(commands::example::simulation::COMMAND) => report(commands::example::simulation::main(rest)),
         Some(commands::image::LOADER) => report(commands::image::loader(rest)),

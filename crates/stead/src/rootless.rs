@@ -21,6 +21,10 @@ pub fn prepare(command: &Command) -> Result<()> {
         Command::Restore(asked) if is_new_cluster_of_user(&asked.cluster.data_dir) => {
             return Ok(rootless::enter_user_namespace(&asked.cluster.data_dir)?);
         }
+        Command::Sandbox(asked) if is_new_cluster_of_user(&asked.cluster().data_dir) => {
+            return Ok(rootless::enter_user_namespace(&asked.cluster().data_dir)?);
+        }
+        Command::Sandbox(asked) => asked.cluster(),
         Command::Migrate(asked) => return refuse("etcd", &asked.cluster.data_dir),
         Command::Upgrade(asked) => return refuse("`stead upgrade`", &asked.cluster.data_dir),
         Command::Backup(asked) => &asked.cluster,

@@ -45,6 +45,8 @@ pub trait Server: Send + Sync {
     fn copy_settings(&self, to: &Path) -> Result<()>;
     /// A stream to [`serve_session`] on the machine of a node, or `None` if that lacks the route.
     fn connect(&self, node: &str, route: Route) -> Result<Option<UnixStream>>;
+    /// Does nothing if no other machine has loaded it.
+    fn fetch_image(&self, image: &str) -> Result<()>;
     fn transfers(&self) -> &Transfers;
     fn address_of(&self, node: &str) -> Option<Ipv4Addr>;
     /// What the two replicas of a volume know each other by.

@@ -111,6 +111,12 @@ impl<'a> Machine<'a> {
             Order::FetchSnapshot { holder, snapshot, node, directory } => {
                 self.restorer.copy(&host(server, &holder)?.volume_path(&snapshot)?, &node, &directory)?;
             }
+            Order::SendSnapshot { node, snapshot } => {
+                let host = host(server, &node)?;
+                host.volume_path(&snapshot)?;
+                host.send_directory(&snapshot, self.channel)?;
+            }
+            Order::FetchImage(image) => server.fetch_image(&image)?,
             Order::Measure { node, of_snapshots } => return measure(server, &node, of_snapshots).map(Answer::Sizes),
         }
         Ok(Answer::Done)

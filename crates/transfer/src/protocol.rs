@@ -77,6 +77,13 @@ pub enum Order {
         node: String,
         directory: String,
     },
+    /// Answers with a snapshot as the data of an archive.
+    SendSnapshot {
+        node: String,
+        snapshot: String,
+    },
+    /// Has a server fetch an image that was loaded on another machine.
+    FetchImage(String),
     /// Gives a fetched directory its place.
     Install {
         node: String,

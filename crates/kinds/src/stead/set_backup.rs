@@ -48,8 +48,8 @@ pub struct SetBackup {
     transform = rule("has(self.statefulSet) != has(self.application)", "name either a statefulSet or an application"),
     transform = rule("has(self.application) == has(oldSelf.application)", "application is immutable"),
     transform = rule(
-        "!has(self.application) || has(self.repository) && !has(self.ordinal) && !has(self.drill)",
-        "an application needs a repository, and has neither an ordinal nor a drill",
+        "!has(self.application) || (has(self.repository) || !has(self.schedule)) && !has(self.ordinal)",
+        "an application has no ordinal, and its schedule needs a repository",
     ),
 ))]
 pub struct BackupSpec {

@@ -68,7 +68,7 @@ impl EvictionHard {
     }
 
     /// The highest threshold that was given for a resource, or 0.
-    pub(crate) fn amount(&self, resource: Resource, total: u64) -> u64 {
+    pub fn amount(&self, resource: Resource, total: u64) -> u64 {
         let given = match resource {
             Resource::Bytes => self.bytes.as_slice(),
             Resource::Inodes => self.inodes.as_slice(),

@@ -52,8 +52,17 @@ fn fetch(server: &Arc<Server>, runtime: &Handle, own: &Host, image: &str, was_pu
         ))?)?,
         None => runtime.block_on(source(server, own.node(), image, was_pulled)),
     };
-    let Some(holder) = holder else { return Ok(false) };
-    let (url, peer) = match (link, Remote::find(server, &holder)) {
+    holder.map_or(Ok(false), |holder| receive(server, runtime, own, image, holder, &query))
+}
+
+/// No pod of this machine names the images of a sandbox.
+pub fn fetch_for_sandbox(server: &Arc<Server>, runtime: &Handle, own: &Host, image: &str) -> Result<()> {
+    let Some(holder) = runtime.block_on(holder(server, own.node(), image, true)) else { return Ok(()) };
+    receive(server, runtime, own, image, holder, "").map(drop)
+}
+
+fn receive(server: &Server, runtime: &Handle, own: &Host, image: &str, holder: String, query: &str) -> Result<bool> {
+    let (url, peer) = match (server.role.link(), Remote::find(server, &holder)) {
         (Some(link), _) => (link.url(&format!("{PREFIX}{IMAGE_SOURCE}/{holder}{query}")), link.peer()),
         (None, Some(node)) => (node.url(&path(image)), node.peer),
         (None, None) => return Ok(false),
@@ -103,8 +112,12 @@ fn policies(server: &Server, node: &str, image: &str) -> Vec<String> {
 
 /// The node from which another gets an image. `was_pulled`: the registry was asked in vain.
 pub async fn source(server: &Arc<Server>, node: &str, image: &str, was_pulled: bool) -> Option<String> {
-    let (policies, head) = (Some(policies(server, node, image)).filter(|all| !all.is_empty())?, server.plane.head());
-    let takes_any = was_pulled || policies.iter().all(|policy| policy == "Never");
+    let policies = Some(policies(server, node, image)).filter(|all| !all.is_empty())?;
+    holder(server, node, image, was_pulled || policies.iter().all(|policy| policy == "Never")).await
+}
+
+async fn holder(server: &Arc<Server>, node: &str, image: &str, takes_any: bool) -> Option<String> {
+    let head = server.plane.head();
     let architecture = head.store.snapshot.find("nodes", "", node)?.meta.label("kubernetes.io/arch");
     let may_give = |other: &&Arc<Object>| {
         other.meta.label("kubernetes.io/arch") == architecture

@@ -2,7 +2,7 @@
 
 pub mod drill;
 pub mod identity;
-mod now;
+pub mod now;
 mod output;
 pub mod repository;
 mod schedule;

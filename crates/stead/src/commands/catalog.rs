@@ -37,6 +37,8 @@ pub struct Query {
     pub cluster: Option<String>,
     /// The cluster on this machine. Its backups go before those of others.
     pub own: Option<Identity>,
+    /// Whether the claims go to another cluster, which gets the files of snapshots and not their names.
+    pub reads_snapshots: bool,
     /// A free path, where records are unpacked.
     pub scratch: PathBuf,
 }
@@ -51,6 +53,7 @@ impl Query {
             credentials: asked.credentials.clone(),
             backup: asked.backup.clone(),
             before: None,
+            reads_snapshots: false,
             cluster: asked.of_cluster.clone(),
             scratch: scratch.into(),
         }

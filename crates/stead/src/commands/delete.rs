@@ -11,7 +11,7 @@ use super::lifecycle;
 use crate::terminal::confirm::{Consent, warn_of};
 
 /// What Stead keeps in a data directory, up to the first dot of each name.
-const OWN: [&str; 13] = [
+const OWN: [&str; 14] = [
     "",
     "cluster",
     "images",
@@ -23,6 +23,7 @@ const OWN: [&str; 13] = [
     "pki",
     "registry",
     "run",
+    "sandbox",
     "store",
     "timeline",
 ];
@@ -40,6 +41,7 @@ const OWN_FILES: &[&str] = &[
 pub fn run(asked: &Delete) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
     rights::check(data_dir)?;
+    super::sandbox::refuse_as_cluster(data_dir)?;
     if data_dir.join("cluster.json").exists() {
         confirm(data_dir, Consent::of(asked.yes))?;
     }

@@ -356,6 +356,10 @@ pub fn down(down: &Down) -> Result<()> {
         tell!("{} has no cluster", data_dir.display());
         return Ok(());
     }
+    super::sandbox::refuse_as_cluster(data_dir)?;
+    if !down.keep_containers {
+        super::sandbox::removal::end_those_of_people(data_dir);
+    }
     abandon_departure(data_dir);
     let begun = Instant::now();
     if !Client::new(data_dir).is_up() {
@@ -424,6 +428,8 @@ fn stop_remains(data_dir: &Path, within_seconds: Option<u64>) -> Result<bool> {
         Some(seconds) => format!("--stop-within={seconds}"),
         None => "--stop".to_owned(),
     };
+    // That of a drill ends with the server, but may still keep the disk busy.
+    super::sandbox::removal::end_all(data_dir);
     let done = server_task(data_dir, &task)?.stderr(Stdio::inherit()).output()?;
     if !done.status.success() {
         bail!("something of {} is still on the machine; run `stead down` again", data_dir.display());
@@ -454,6 +460,7 @@ fn wait_gone(data_dir: &Path) -> Result<()> {
 
 /// Removes all of a cluster that is down.
 pub fn forget(data_dir: &Path) -> Result<()> {
+    super::sandbox::removal::end_all(data_dir);
     if !server_task(data_dir, "--forget")?.status()?.success() {
         bail!("{} could not be removed as a whole; run `stead delete` again", data_dir.display());
     }

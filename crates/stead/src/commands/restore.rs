@@ -9,7 +9,7 @@ mod application;
 pub mod arguments;
 pub mod claim_data;
 mod claims;
-mod creation;
+pub mod creation;
 pub mod directories;
 pub(crate) mod extract;
 pub mod in_place;

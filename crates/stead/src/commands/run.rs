@@ -103,6 +103,7 @@ pub fn keep(flags: &[String]) -> Result<()> {
     // The command may have deleted it.
     if data_dir.exists() {
         let stopped = lifecycle::stop(&data_dir, Some(0));
+        super::sandbox::removal::end_all(&data_dir);
         // The command may have replaced the binary, so only namespaces justify another process.
         let forget =
             if stead_io::user::is_rootless_cluster(&data_dir) { lifecycle::forget } else { stead_serve::forget };

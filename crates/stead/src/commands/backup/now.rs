@@ -62,7 +62,7 @@ fn usual_repository(client: Client, target: &Target) -> Result<Option<String>> {
     Ok(None)
 }
 
-fn await_end(client: Client, key: &Key) -> Result<BackupStatus> {
+pub fn await_end(client: Client, key: &Key) -> Result<BackupStatus> {
     let begun = Instant::now();
     let mut told = String::new();
     loop {

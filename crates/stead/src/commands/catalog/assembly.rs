@@ -280,7 +280,9 @@ impl<'a> Assembly<'a> {
         if !history.is_empty() {
             claim["metadata"]["annotations"][RESTORED] = json!(history.to_string());
         }
-        if let Holder::Snapshots(snapshots) = &entry.holder {
+        if let Holder::Snapshots(snapshots) = &entry.holder
+            && !self.catalog.query.reads_snapshots
+        {
             claim["metadata"]["annotations"][NEEDS_SOURCE] = json!("true");
             for field in ["volumeName", "selector", "dataSourceRef"] {
                 put(&mut claim["spec"], field, None);

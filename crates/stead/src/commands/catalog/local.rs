@@ -100,6 +100,15 @@ impl Catalog {
             }
         }
         add_failed_drills(&objects, &mut entries);
+        // Of any other application than a set, a local backup has only the claims.
+        for Entry { point, .. } in
+            entries.iter_mut().filter(|entry| ![target::SET, target::CLAIM].contains(&&*entry.point.scope.kind))
+        {
+            for (name, claim) in &mut point.claims {
+                let Some(live) = self.live.get(name) else { continue };
+                *claim = stead_planner::claims::Claim { created: claim.created, ..live.clone() };
+            }
+        }
         self.add(entries);
         Ok(())
     }
