@@ -32,12 +32,17 @@ fn of_set(backup: &Object) -> Option<Schedule> {
         ..Schedule::default()
     };
     match SetBackup::of(backup) {
-        Ok(SetBackup { spec, status }) => {
+        Ok(state) => {
+            let lacks_check = !state.is_proven();
+            let SetBackup { spec, status } = state;
             schedule.last_success = status.last_successful_time;
             schedule.trouble = status.conditions.why_not(HEALTHY).map(str::to_owned);
             if spec.drill.is_some() || backup.meta.annotation(facts::backup::DRILL_REQUEST).is_some() {
-                schedule.drills =
-                    Some(Drills { last_success: status.last_proven_restore_time, trouble: status.drill_error });
+                schedule.drills = Some(Drills {
+                    last_success: status.last_proven_restore_time,
+                    trouble: status.drill_error,
+                    lacks_check,
+                });
             }
             spec.schedule.is_some().then_some(schedule)
         }

@@ -302,7 +302,12 @@ impl Plan {
 
     /// Asks for [`Work::Transfer`]. The server ignores that while one is under way, and may have to put it off.
     pub fn transfer(&mut self, object: &Object) {
-        let work = Work::Transfer(object.key.clone());
+        self.run_job(object.key.kind, object);
+    }
+
+    /// An object can have jobs of several kinds at once.
+    pub fn run_job(&mut self, kind: KindName, object: &Object) {
+        let work = Work::Transfer(Key::new(kind, &object.key.namespace, &object.key.name));
         self.actions.push(Action::Make { kind: object.key.kind, subresource: "status", value: object.value(), work });
     }
 

@@ -171,7 +171,7 @@ impl Point {
     /// Earlier releases record a failed drill only on the schedule or the backup that asked for it.
     pub fn add_failure_in(&mut self, namespace: &str, drill: &DrillStatus) {
         let is_tried = self.scope.namespace == namespace && drill.backup.as_ref() == Some(&self.name);
-        if drill.phase == Some(DrillPhase::Failed) && is_tried {
+        if drill.phase == Some(DrillPhase::Failed) && is_tried && drill.has_check.is_none() {
             self.drill.get_or_insert(DrillPhase::Failed);
         }
     }

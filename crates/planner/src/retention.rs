@@ -66,7 +66,7 @@ impl fmt::Display for Reason {
         match self {
             Reason::Last => f.write_str("last"),
             Reason::LastWhole => f.write_str("last complete"),
-            Reason::LastProven => f.write_str("last proven"),
+            Reason::LastProven => f.write_str("last that passed a drill"),
             Reason::LastOfReplaced { claim } => write!(f, "last of the earlier {claim}"),
             Reason::Daily => f.write_str("daily"),
             Reason::Weekly => f.write_str("weekly"),

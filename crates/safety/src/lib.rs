@@ -59,6 +59,9 @@ fn known_verdicts<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<Verdi
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Proof {
+    /// Whether the drill has only seen the pods start.
+    #[serde(default)]
+    pub lacks_check: bool,
     pub time: Timestamp,
     pub restore_seconds: Option<u64>,
 }

@@ -17,12 +17,17 @@ pub struct Protection<'a> {
     pub repository: Option<&'a str>,
 }
 
+pub fn weekly_drill() -> DrillSpec {
+    DrillSpec { schedule: Some("30 4 * * 0".into()), ..DrillSpec::default() }
+}
+
 impl Protection<'_> {
     pub fn name(&self) -> String {
         let name = format!("{}-{}", self.target.name, self.repository.unwrap_or("local"));
         if self.target.kind == SET { name } else { format!("{}-{name}", self.target.kind) }
     }
 
+    /// Other applications get them with a check.
     pub fn has_drills(&self) -> bool {
         self.target.kind == SET
     }
@@ -40,11 +45,11 @@ impl Protection<'_> {
     pub fn first_backup(&self, schedule: &Value) -> Value {
         // A drill without the schedule's command would prove too little, so an unreadable schedule gets none.
         let drill = BackupSpec::of_value(schedule).ok().map(|spec| spec.drill.unwrap_or_default());
-        self.taken_now(drill.map(|drill| DrillSpec { command: drill.command, ..DrillSpec::default() }))
+        self.taken_now(drill.map(|drill| DrillSpec { schedule: None, ..drill }))
     }
 
     pub fn schedule(&self) -> Value {
-        let mut spec = self.spec(Some(DrillSpec { schedule: Some("30 4 * * 0".into()), ..DrillSpec::default() }));
+        let mut spec = self.spec(Some(weekly_drill()));
         if self.repository.is_some() {
             spec.schedule = Some("0 * * * *".into());
             spec.rules = KeepRules { keep: Some(24), keep_daily: Some(7), keep_weekly: Some(4), keep_monthly: None };
@@ -64,7 +69,12 @@ impl Protection<'_> {
     fn spec(&self, drill: Option<DrillSpec>) -> BackupSpec {
         let repository = self.repository.map(str::to_owned);
         if self.target.kind != SET {
-            return BackupSpec { application: Some(self.target.to_string()), repository, ..BackupSpec::default() };
+            return BackupSpec {
+                application: Some(self.target.to_string()),
+                repository,
+                drill: drill.filter(|drill| drill.command.is_some()),
+                ..BackupSpec::default()
+            };
         }
         BackupSpec {
             repository,

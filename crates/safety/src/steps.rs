@@ -199,7 +199,7 @@ fn creation(protection: &Protection, body: Value) -> Write {
 fn protect(protection: &Protection) -> Step {
     let Protection { target, repository } = protection;
     let name = &target.name;
-    let proof = if protection.has_drills() { ", and proves a restore each week" } else { "" };
+    let proof = if protection.has_drills() { ", and tries a restore each week" } else { "" };
     let when = repository.map_or("each night on its own disks".into(), |name| format!("each hour to {name}"));
     let flag = repository.map(|name| format!(" --to {name}")).unwrap_or_default();
     Step {
@@ -254,7 +254,7 @@ fn follow_up(set: &Subject, schedule: &Object, backups: &[&Object]) -> Option<St
     Some(Step {
         verb: "Drill".into(),
         subject: set.name.clone(),
-        effect: "Proves the newest backup by restoring it into a namespace that is then removed.".into(),
+        effect: "Tries the newest backup by restoring it into a sandbox that is then removed.".into(),
         command: format!("stead drill setbackup/{name} -n {namespace}"),
         writes: vec![annotation(format!("{}/{name}", protection.collection()), DRILL_REQUEST, version.as_str()?)],
     })

@@ -134,11 +134,13 @@ fn lasting_volume<'a>(objects: &'a Snapshot, claim: &Object) -> Option<&'a Objec
 }
 
 fn proof(backups: &[&Object]) -> Option<Proof> {
-    let newest =
-        backups.iter().map(|backup| BackupStatus::of(backup)).max_by_key(|one| one.last_proven_restore_time)?;
+    let all = backups.iter().filter_map(|backup| SetBackup::of(backup).ok());
+    let newest = all.max_by_key(|one| one.status.last_proven_restore_time)?;
+    let lacks_check = !newest.is_proven();
+    let newest = newest.status;
     let seconds = if newest.drill.phase == Some(DrillPhase::Passed) { newest.drill.restore_seconds } else { None };
     let restore_seconds = seconds.and_then(|seconds| u64::try_from(seconds).ok());
-    Some(Proof { time: newest.last_proven_restore_time?, restore_seconds })
+    Some(Proof { time: newest.last_proven_restore_time?, restore_seconds, lacks_check })
 }
 
 fn bypass(set: &Value, fill: Option<Fill>) -> Option<String> {

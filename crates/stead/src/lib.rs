@@ -44,6 +44,7 @@ pub fn main() -> ExitCode {
         Some("server") => server::main(rest),
         Some(commands::run::KEEPER) => report(commands::run::keep(rest)),
         Some(commands::sandbox::warden::COMMAND) => report(commands::sandbox::warden::main(rest)),
+        Some(stead_transfer_io::drill::COMMAND) => report(commands::sandbox::drill::main()),
         Some(stead_serve::sandboxes::SWEEPER) => {
             report(rest.iter().try_for_each(|dir| commands::sandbox::removal::sweep(dir.as_ref())))
         }

@@ -4,6 +4,7 @@
 //! each machine. A machine keeps its replicas by itself (`replicas.rs`), because they need that at once.
 
 pub mod archive;
+pub mod drill;
 mod machine;
 pub mod refill;
 pub mod replicas;

@@ -91,6 +91,9 @@ impl<'a> Machine<'a> {
             Order::Stage => return self.copier.stage(),
             Order::SaveSnapshots(order) => return snapshots::upload(server, self.channel, order).map(Answer::Count),
             Order::Move(order) => return self.mover.perform(&order),
+            Order::Drill(order) => {
+                return crate::drill::run(server.data_dir(), &order, self.channel).map(Answer::Drilled);
+            }
             Order::Repositories => {
                 let objects = server.snapshot();
                 let all = objects.list(REPOSITORY, "").filter_map(|one| opening::access_to(&objects, one).ok());

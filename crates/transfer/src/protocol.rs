@@ -15,6 +15,8 @@ use serde::{Deserialize, Serialize};
 pub use stead_control::MemberCopy;
 use stead_json::Value;
 use stead_kinds::persistentvolume::exclusions::Exclusions;
+use stead_kinds::stead::drill::{self, DrillSpec};
+use stead_kinds::stead::set_backup::BackupSpec;
 
 use self::moves::{Identities, Load, MoveOrder};
 use crate::manifest::{Manifest, Volume};
@@ -60,6 +62,8 @@ pub enum Order {
     SaveSnapshots(SaveSnapshots),
 
     Move(MoveOrder),
+    /// Tries a backup in a sandbox. A server gives this order only to itself.
+    Drill(Box<Drill>),
 
     /// Answers with the access to each BackupRepository.
     Repositories,
@@ -150,6 +154,32 @@ pub struct Fetch {
     pub statics: Vec<Volume>,
 }
 
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Drill {
+    pub namespace: String,
+    pub spec: BackupSpec,
+    /// Its id in the repository, or else its name.
+    pub backup: String,
+    pub access: Option<Access>,
+    pub check: DrillSpec,
+    /// The namespace, its LimitRanges and what is left of its quotas, each with its kind.
+    pub rules: Vec<(String, Value)>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Drilled {
+    pub report: drill::Report,
+    pub restore_seconds: Option<i64>,
+    /// What differed from the original.
+    pub message: Option<String>,
+}
+
+impl Drilled {
+    pub fn untried(why: String) -> Drilled {
+        Drilled { report: drill::Report { result: None, error: Some(why) }, restore_seconds: None, message: None }
+    }
+}
+
 /// The existing volume that gets the data of a backup.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Refill {
@@ -182,6 +212,7 @@ pub enum Answer {
         backups: Vec<Backup>,
     },
     Checked(Report),
+    Drilled(Drilled),
     SetRecord(SetRecord),
 }
 

@@ -176,7 +176,16 @@ pub(super) fn guard(ctx: &Context, request: &Request, pending: &PendingWrite) ->
     if reserved == DRILL_OF {
         return Ok(());
     }
-    for field in ["configuration", "drill", "drillError", "drillResult", "companions", "lastProvenRestoreTime"] {
+    for field in [
+        "configuration",
+        "drill",
+        "drillError",
+        "drillResult",
+        "companions",
+        "lastProvenRestoreTime",
+        "wasChecked",
+        "check",
+    ] {
         if pending.part == Part::Status && new["status"][field] != old["status"][field] {
             return Err(pending.forbidden(&format!("only the cluster's controllers may change status.{field}")));
         }

@@ -59,7 +59,7 @@ pub struct Backups {
 
 #[derive(Args, Clone, Debug, PartialEq)]
 pub struct Drill {
-    /// The StatefulSet whose newest backup is tried, as sts/db; or setbackup/NAME
+    /// The application whose newest backup is tried, as sts/db; or setbackup/NAME
     #[arg(value_name = "WHAT")]
     pub target: String,
     #[command(flatten)]

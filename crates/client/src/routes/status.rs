@@ -105,6 +105,8 @@ pub struct Schedule {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Drills {
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_check: bool,
     pub last_success: Option<Timestamp>,
     pub trouble: Option<String>,
 }

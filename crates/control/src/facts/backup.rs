@@ -37,6 +37,9 @@ pub fn set_of(backup: &Object) -> Option<Key> {
     Some(Key::new(STATEFUL_SET, &backup.key.namespace, BackupSpec::of(backup).ok()?.subject()))
 }
 
+/// With the name of a SetBackup, the key of the job that runs its drill. No object has this kind.
+pub const DRILL: stead_api::KindName = "drills";
+
 /// The SetBackup whose drill has made a namespace. Only controllers can write that annotation.
 pub fn drill_of(namespace: &Object) -> Option<Key> {
     let (home, name) = namespace.meta.annotation(DRILL_OF)?.split_once('/')?;

@@ -169,7 +169,7 @@ impl Host {
     }
 
     /// Runs a command to completion and returns its exit code and what it wrote to both streams, at most `bytes_max`
-    /// bytes.
+    /// bytes. Those of a supervised command are the last ones.
     pub(crate) fn run_command(
         &self,
         key: &ContainerRef,
@@ -186,18 +186,19 @@ impl Host {
         let readers: Vec<OwnedFd> = [streams.stdout, streams.stderr].into_iter().flatten().collect();
         // A child process of the command may keep the streams open. Only the command's own exit counts.
         let deadline = std::time::Instant::now() + timeout + Duration::from_secs(1);
-        read_until(readers, deadline, bytes_max, &mut output)?;
+        read_until(readers, deadline, &mut |bytes| {
+            output.extend_from_slice(bytes);
+            if is_supervised {
+                output.drain(..output.len().saturating_sub(bytes_max));
+            }
+            output.truncate(bytes_max);
+        })?;
         let code = exec.wait()?;
         Ok((code, String::from_utf8_lossy(&output).into_owned()))
     }
 }
 
-fn read_until(
-    mut readers: Vec<OwnedFd>,
-    deadline: std::time::Instant,
-    bytes_max: usize,
-    output: &mut Vec<u8>,
-) -> io::Result<()> {
+fn read_until(mut readers: Vec<OwnedFd>, deadline: std::time::Instant, take: &mut dyn FnMut(&[u8])) -> io::Result<()> {
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
     let mut buffer = vec![0; 16 << 10];
     while !readers.is_empty() {
@@ -220,7 +221,7 @@ fn read_until(
                 if n == 0 {
                     continue;
                 }
-                output.extend_from_slice(&buffer[..n.min(bytes_max.saturating_sub(output.len()))]);
+                take(&buffer[..n]);
             }
             open.push(reader);
         }

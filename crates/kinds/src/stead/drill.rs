@@ -7,7 +7,12 @@ use super::reading::or_default;
 #[cfg(test)]
 use super::schema::rule;
 
-/// Proves backups by restoring them into an isolated namespace.
+const TIMEOUT_SECONDS_DEFAULT: u32 = 1800;
+/// The members of a quorum are ready some seconds before they have elected a leader.
+const REPEAT_FOR_SECONDS_DEFAULT: i64 = 60;
+pub const REPEAT_AFTER_SECONDS: i64 = 2;
+
+/// Tries backups by restoring them into a sandbox.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
@@ -15,14 +20,37 @@ use super::schema::rule;
 pub struct DrillSpec {
     /// When the newest backup is tried. The default is after each backup.
     pub schedule: Option<String>,
-    /// Has to succeed in each pod of the restored set.
+    /// Has to succeed in each restored pod with a claim. It is repeated until it does.
     #[cfg_attr(test, schemars(length(min = 1, max = 32), inner(length(max = 4096))))]
     pub command: Option<Vec<String>>,
     /// Where the command runs. The default is the first container.
     pub container: Option<String>,
-    /// For the restore and the command together. The default is 1800.
+    /// For the restore and the command together. The default is 1800, and a command that fails is then repeated for
+    /// only 60 seconds.
     #[cfg_attr(test, schemars(range(min = 1, max = 86400)))]
     pub timeout_seconds: Option<u32>,
+}
+
+impl DrillSpec {
+    pub fn timeout(&self) -> u32 {
+        self.timeout_seconds.unwrap_or(TIMEOUT_SECONDS_DEFAULT)
+    }
+
+    /// The second of a drill from which a failed check is its result.
+    pub fn last_attempt(&self, restore_seconds: i64) -> i64 {
+        let usual = self.timeout_seconds.map_or(restore_seconds + REPEAT_FOR_SECONDS_DEFAULT, i64::from);
+        usual.min(i64::from(self.timeout()) - REPEAT_AFTER_SECONDS)
+    }
+}
+
+/// What a drill has seen in its sandbox.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Report {
+    /// Passed or Failed. There is none if the sandbox could not try the backup.
+    pub result: Option<DrillPhase>,
+    /// Why it has not passed.
+    pub error: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +77,12 @@ pub struct DrillStatus {
     pub request: Option<String>,
     /// The backup that is tried.
     pub backup: Option<String>,
-    /// The temporary namespace.
+    /// Whether it runs a command. Without one it sees only that the pods have started.
+    pub has_check: Option<bool>,
+    /// What the sandbox has reported, for a moment.
+    #[serde(deserialize_with = "or_default")]
+    pub report: Option<Report>,
+    /// The temporary namespace, if no sandbox could run the set.
     pub namespace: Option<String>,
     /// The details, in words.
     pub message: Option<String>,
@@ -63,6 +96,10 @@ impl DrillStatus {
     /// Whether no drill has begun yet.
     pub fn is_empty(&self) -> bool {
         *self == DrillStatus::default()
+    }
+
+    pub fn needs_sandbox(&self) -> bool {
+        self.is_running() && self.namespace.is_none() && self.report.is_none()
     }
 
     pub fn is_running(&self) -> bool {

@@ -178,6 +178,29 @@ pub struct BackupStatus {
     /// When a drill has last passed.
     #[serde(deserialize_with = "or_default")]
     pub last_proven_restore_time: Option<Timestamp>,
+    /// Whether that drill had a check. If not, it has only seen the pods start.
+    pub was_checked: Option<bool>,
+    /// The drill of the application's schedule at the time of this backup.
+    #[serde(deserialize_with = "or_default")]
+    pub check: Option<DrillSpec>,
+}
+
+impl SetBackup {
+    /// Whether a check has passed in the last drill that did. Earlier releases have not recorded that.
+    pub fn is_proven(&self) -> bool {
+        self.status.was_checked.unwrap_or(self.spec.drill.as_ref().is_some_and(|drill| drill.command.is_some()))
+    }
+
+    /// What its drills do.
+    pub fn drill_spec(&self) -> DrillSpec {
+        let own = self.spec.drill.clone().unwrap_or_default();
+        match self.status.check.clone().filter(|_| own.command.is_none()) {
+            Some(recorded) => {
+                DrillSpec { timeout_seconds: own.timeout_seconds.or(recorded.timeout_seconds), ..recorded }
+            }
+            None => own,
+        }
+    }
 }
 
 impl BackupStatus {

@@ -12,6 +12,7 @@ use crate::pod::state::PodState;
 
 /// How much of a failed command's output the condition shows.
 const OUTPUT_CHARS_MAX: usize = 1024;
+const START_CHARS: usize = 100;
 
 /// The request that is being worked on, until the API server has its answer.
 #[derive(Clone, Debug)]
@@ -27,11 +28,17 @@ impl RequestedHook {
             type_: self.name.clone(),
             status: if failure.is_none() { "True" } else { "False" }.into(),
             reason: Some(self.request.id()),
-            message: failure.map(|text| text.trim().chars().take(OUTPUT_CHARS_MAX).collect()),
+            message: failure.map(|text| shortened(text.trim())),
             last_transition_time: Some(Time(now)),
             ..PodCondition::default()
         });
     }
+}
+
+/// A program says at its end why it has failed, and the host says at the start that it has timed out.
+fn shortened(text: &str) -> String {
+    let Some(excess) = text.chars().count().checked_sub(OUTPUT_CHARS_MAX + 1) else { return text.into() };
+    format!("{text:.START_CHARS$}…{}", String::from_iter(text.chars().skip(START_CHARS + excess + 2)))
 }
 
 /// Begins the next request, unless one is under way.

@@ -8,11 +8,12 @@ use jiff::Timestamp;
 use stead_control::names::VOLUME;
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory::DIRECTORY_MADE;
+use stead_kinds::stead::drill::DrillPhase;
 use stead_node::volume_store::VolumeStore;
 use stead_transfer::job::SessionId;
 use stead_transfer::limits::{CLOSED_COPY_TIMEOUT, FROZEN_MAX, GATES_CLOSED_MAX};
 use stead_transfer::manifest::{self, Gap, Volume};
-use stead_transfer::protocol::{Answer, MemberCopy, Order, Selection};
+use stead_transfer::protocol::{Answer, Drilled, MemberCopy, Order, Selection};
 use stead_transfer::{Failure, FailureKind, Result};
 
 use super::machine::{Data, Machine};
@@ -213,6 +214,16 @@ impl World {
                     self.upload(&order.backup, member, self.machines[index].read(directory)?)?;
                 }
                 return Poll::Ready(Ok(Answer::Count(order.snapshots.len() as u64)));
+            }
+            Order::Drill(order) => {
+                // No set is ready within a second. Half of the others do not fit into a sandbox.
+                let mut drilled = Drilled::untried("the model says so".into());
+                drilled.report.result = if order.check.timeout() == 1 {
+                    Some(DrillPhase::Failed)
+                } else {
+                    self.rng.percent(50).then_some(DrillPhase::Passed)
+                };
+                return Poll::Ready(Ok(Answer::Drilled(drilled)));
             }
             _ => unreachable!("only commands give other orders"),
         }

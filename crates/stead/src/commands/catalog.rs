@@ -106,7 +106,7 @@ impl Catalog {
         Ok(())
     }
 
-    fn add_repository(&mut self, access: &Access, backups: Vec<Backup>) -> Result<()> {
+    pub fn add_repository(&mut self, access: &Access, backups: Vec<Backup>) -> Result<()> {
         self.notes.extend(notes::in_repository(access)?);
         self.add(backups.into_iter().map(|backup| Entry::in_repository(access, backup)));
         Ok(())

@@ -52,7 +52,6 @@ pub fn run(asked: &Protect) -> Result<()> {
             protection.repository.with_context(|| format!("the cluster {NEEDS_REPOSITORY}"))?,
         );
     }
-    ensure!(asked.check.is_none() || protection.has_drills(), "--check is for drills, which only a StatefulSet has");
     if asked.print {
         let mut schedule = protection.schedule();
         customize(&mut schedule, asked, &protection)?;
@@ -167,15 +166,15 @@ fn start_first_backup(data_dir: &Path, protection: &Protection, schedule: &Value
     let has_failed = |status: BackupStatus| {
         status.drill_error.is_some() || matches!(status.phase, Phase::Failed | Phase::Unavailable)
     };
-    let is_first = |one: &Existing| {
-        one.spec.drill.is_some() == protection.has_drills() && !has_failed(BackupStatus::of_value(&one.object))
-    };
+    let has_drills = BackupSpec::of_value(schedule)?.drill.is_some();
+    let is_first =
+        |one: &Existing| one.spec.drill.is_some() == has_drills && !has_failed(BackupStatus::of_value(&one.object));
     if BackupStatus::of_value(schedule).last_successful_time.is_some() || backups.iter().any(is_first) {
         return Ok(());
     }
     let first = Client::new(data_dir).create(&protection.collection(), &protection.first_backup(schedule))?;
     let first = first["metadata"]["name"].as_str().unwrap_or_default();
-    let drill = if protection.has_drills() { " and to pass its drill" } else { "" };
+    let drill = if has_drills { " and to pass its drill" } else { "" };
     tell!("SetBackup {first} is the first backup. It has yet to finish{drill}, and stays until you delete it.");
     Ok(())
 }
@@ -192,7 +191,8 @@ fn customize(schedule: &mut Value, asked: &Protect, protection: &Protection) -> 
         spec.rules.keep = Some(count as usize);
     }
     if let Some(command) = &asked.check {
-        spec.drill.get_or_insert_default().command = Some(vec!["sh".into(), "-c".into(), command.clone()]);
+        spec.drill.get_or_insert_with(stead_safety::protection::weekly_drill).command =
+            Some(vec!["sh".into(), "-c".into(), command.clone()]);
     }
     Ok(spec.write_to(schedule)?)
 }

@@ -3,6 +3,7 @@
 //! `warden.rs` gives the sandbox its place and its end, `source.rs` chooses the data, and `filling.rs` restores it.
 
 mod data;
+pub mod drill;
 mod filling;
 mod objects;
 mod operator;

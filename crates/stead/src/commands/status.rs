@@ -234,8 +234,8 @@ fn backup_lines(own: &Status) -> Vec<String> {
         lines.push(format!("backups   {name}: last success {}", shown(one.last_success)));
         lines.extend(one.trouble.as_deref().map(|why| format!("problem   {name}: {why}")));
         if let Some(drills) = &one.drills {
-            let proven = shown(drills.last_success);
-            lines.push(format!("drills    {name}: last proven restore {proven}"));
+            let seen = if drills.lacks_check { "started" } else { "proven" };
+            lines.push(format!("drills    {name}: last {seen} restore {}", shown(drills.last_success)));
             lines.extend(drills.trouble.iter().map(|why| format!("problem   {name}: the drill has failed: {why}")));
         }
     }

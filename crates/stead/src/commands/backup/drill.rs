@@ -20,7 +20,7 @@ use crate::{complain, tell};
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 const REMOVED_WITHIN: Duration = Duration::from_secs(120);
 
-/// Tries the newest backup of a set, with the check of its schedule.
+/// Tries the newest backup of an application, with the check of its schedule.
 pub fn of_target(asked: &Drill) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
     let target = arguments::target(&asked.target, asked.namespace.as_deref(), data_dir)?;
@@ -28,11 +28,10 @@ pub fn of_target(asked: &Drill) -> Result<()> {
     if target.kind.trim_end_matches('s') == "setbackup" {
         return run(data_dir, &format!("{namespace}/{}", target.name));
     }
-    ensure!(target.kind == stead_planner::target::SET, "only the backups of a StatefulSet have drills");
     let mut own = Vec::new();
     for object in Client::new(data_dir).objects_in(SET_BACKUP, namespace)? {
         if let Ok(backup) = SetBackup::of_value(&object)
-            && backup.spec.stateful_set == target.name
+            && stead_planner::application::of_backup(&backup.spec, namespace).as_ref() == Some(&target)
         {
             own.push((object["metadata"]["name"].as_str().unwrap_or_default().to_owned(), backup));
         }
@@ -68,12 +67,15 @@ pub fn run(data_dir: &Path, backup: &str) -> Result<()> {
     if let Some(why) = &status.drill_error {
         bail!("the drill has failed: {why}");
     }
-    let proven = drill.backup.as_deref().unwrap_or(name);
-    tell!(
-        "backup {proven} is proven: ready after {} s, done after {} s",
-        drill.restore_seconds.unwrap_or(0),
-        drill.seconds.unwrap_or(0)
-    );
+    let name = drill.backup.as_deref().unwrap_or(name);
+    let ready = drill.restore_seconds.unwrap_or(0);
+    if drill.has_check == Some(false) {
+        tell!(
+            "backup {name} has started: ready after {ready} s. No check has read its data; `stead protect --check` adds one"
+        );
+    } else {
+        tell!("backup {name} is proven: ready after {ready} s, done after {} s", drill.seconds.unwrap_or(0));
+    }
     Ok(())
 }
 

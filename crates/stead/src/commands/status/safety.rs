@@ -58,7 +58,11 @@ fn proof(subject: &Subject, now: Timestamp) -> Option<String> {
         return subject.verdicts.iter().any(|one| one.as_of.is_some()).then(|| "no restore was proven".into());
     };
     let took = proof.restore_seconds.map(|seconds| format!(" and took {seconds} s")).unwrap_or_default();
-    Some(format!("a restore was proven {} ago{took}", span(now.duration_since(proof.time))))
+    let age = span(now.duration_since(proof.time));
+    if proof.lacks_check {
+        return Some(format!("a restore started {age} ago{took}, but no check has read its data"));
+    }
+    Some(format!("a restore was proven {age} ago{took}"))
 }
 
 fn fullest(subject: &Subject, now: Timestamp) -> Option<String> {

@@ -1,10 +1,11 @@
-//! Drills: restores a backup into a namespace of its own, runs a check there, and records the result in the SetBackup.
+//! Drills: has a job restore a backup into a sandbox and run a check there, and records the result in the SetBackup.
+//! A set that no sandbox can run, as one that is too large for one machine, is tried in a namespace of its own.
 //!
 //! Guarantees: all state is in `status.drill`, so a drill goes on after a restart. A namespace that a drill has made is
 //! deleted as soon as no drill runs in it, and no other namespace is ever used or deleted.
 
 pub(super) mod confinement;
-mod sandbox;
+mod namespace;
 #[cfg(test)]
 mod tests;
 
@@ -19,15 +20,16 @@ use stead_apiserver::admission::MAY_COPY;
 use stead_kinds::cronjob::schedule::Schedule;
 use stead_kinds::statefulset::options::Hook;
 use stead_kinds::stead::Phase;
-use stead_kinds::stead::drill::{DrillPhase, DrillStatus};
+use stead_kinds::stead::drill::{DrillPhase, DrillSpec, DrillStatus, REPEAT_AFTER_SECONDS, Report};
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, SetBackup};
 use stead_kinds::stead::set_restore::RestoreStatus;
 use stead_store::Event;
 
+pub use self::namespace::rules_of;
 use super::on_refusal;
 use crate::controllers::storage::volume::directory;
 use crate::controllers::storage::volume::search::promised;
-use crate::facts::backup::{drill_of, schedule_of};
+use crate::facts::backup::{DRILL, drill_of, schedule_of};
 use crate::facts::names::{
     CLAIM, CONFIG_MAP, NAMESPACE, NETWORK_POLICY, POD, SECRET, SET_BACKUP, SET_RESTORE, STATEFUL_SET,
 };
@@ -37,7 +39,6 @@ use crate::index::links::Link;
 use crate::plan::hook::{self, Outcome};
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch, lookup};
 
-const TIMEOUT_SECONDS_DEFAULT: u32 = 1800;
 /// Drills are rare, so they look for themselves, and the writes of pods and claims pay for no watch.
 const LOOK_EVERY_SECONDS: i64 = 1;
 /// The condition in which the plane reports a refused write. The next plan turns it into the drill's result.
@@ -52,7 +53,7 @@ pub const CONTROLLER: Controller = Controller {
 };
 
 fn woken_by_backup(view: &View, event: &Event) -> Vec<Key> {
-    let namespace = view.get(NAMESPACE, "", &sandbox::name(&event.object)).map(|found| found.key.clone());
+    let namespace = view.get(NAMESPACE, "", &namespace::name(&event.object)).map(|found| found.key.clone());
     schedule_of(&event.object).into_iter().chain([event.key().clone()]).chain(namespace).collect()
 }
 
@@ -68,7 +69,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     let Some(object) = view.at(key).filter(|object| !object.meta.is_deleting()) else { return plan };
     if key.kind == NAMESPACE {
-        let is_used = |owner: &Arc<Object>| is_running(owner) && sandbox::name(owner) == *key.name;
+        let is_used = |owner: &Arc<Object>| is_running(owner) && namespace::name(owner) == *key.name;
         if drill_of(object).is_some_and(|owner| !view.at(&owner).is_some_and(is_used)) {
             plan.delete(object);
         }
@@ -76,13 +77,16 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     }
     let Ok(SetBackup { spec, status }) = SetBackup::of(object) else { return plan };
     let mut drill = Drill { view: *view, owner: object, spec, status, plan };
-    let was_running = drill.status.drill.is_running();
-    let outcome = if was_running { drill.advance() } else { drill.begin() };
+    if matches!(drill.status.phase, Phase::Preparing | Phase::Copying) {
+        drill.adopt_check();
+    }
+    let had_namespace = drill.status.drill.namespace.is_some();
+    let outcome = if drill.status.drill.is_running() { drill.advance() } else { drill.begin() };
     if let Err(why) = outcome {
         drill.fail(&why);
     }
     let has_status = drill.plan.set_status(object, &drill.status);
-    if has_status && !was_running {
+    if has_status && !had_namespace && drill.status.drill.namespace.is_some() {
         // A webhook can end the plan after any write, and a namespace without a running drill is deleted. So the
         // status of a new drill comes first.
         drill.plan.actions.rotate_right(1);
@@ -154,7 +158,8 @@ impl<'a> Drill<'a> {
         }
         // Two drills of a namespace would each get the rest of its quota.
         let mut others = view.linked(&Link::Drill).filter_map(|namespace| drill_of(namespace));
-        if others.any(|other| other.namespace == owner.key.namespace) {
+        let mut neighbours = view.list(SET_BACKUP, &owner.key.namespace);
+        if others.any(|other| other.namespace == owner.key.namespace) || neighbours.any(|other| is_running(other)) {
             self.plan.wake(facts::after(view.now, LOOK_EVERY_SECONDS));
             return Ok(());
         }
@@ -164,41 +169,95 @@ impl<'a> Drill<'a> {
             request: request.map(str::to_owned),
             ..DrillStatus::default()
         };
-        if self.spec.application.is_some() {
-            return Err("only the backups of a StatefulSet have drills".into());
-        }
+        self.adopt_check();
+        self.status.drill.has_check = Some(self.drill_spec().command.is_some());
         let alike = if is_requested { self.newest_alike() } else { None };
         let backup = alike.or_else(|| self.newest_backup()).ok_or("no backup is Ready")?;
         self.status.drill.backup = Some(backup.key.name.to_string());
-        let mut saved = BackupStatus::of(backup);
-        if saved.replicas().is_empty() {
+        let saved = BackupStatus::of(backup);
+        if saved.replicas().is_empty() && self.spec.application.is_none() {
             return Err("the set had no replicas".into());
         }
-        let emptied = confinement::confine(&mut saved)?;
-        sandbox::check_classes(&view, &saved)?;
-        sandbox::check_room(&view, &owner.key.namespace, &saved)?;
-        self.prepare()?;
-        self.status.drill.namespace = Some(sandbox::name(owner));
-        if !emptied.is_empty() {
-            self.status.drill.message =
-                Some(format!("not in the backup, and empty in the drill: volume {}", emptied.join(", ")));
+        namespace::check_room(&view, &owner.key.namespace, &saved)
+    }
+
+    fn drill_spec(&self) -> DrillSpec {
+        SetBackup { spec: self.spec.clone(), status: self.status.clone() }.drill_spec()
+    }
+
+    /// A backup takes the check of its application's schedule along, because a later check may need later tables.
+    fn adopt_check(&mut self) {
+        if self.spec.schedule.is_some() || self.status.check.is_some() {
+            return;
+        }
+        let own = schedule_of(self.owner).first().and_then(|key| self.view.at(key));
+        let others = self.view.list(SET_BACKUP, &self.owner.key.namespace).take_while(|_| own.is_none());
+        let mut schedules = Vec::from_iter(own.into_iter().chain(others).filter_map(|one| BackupSpec::of(one).ok()));
+        schedules.retain(|spec| {
+            spec.schedule.is_some() && spec.subject() == self.spec.subject() && spec.ordinal == self.spec.ordinal
+        });
+        schedules.sort_by_key(|spec| !spec.is_like(&self.spec));
+        let check = schedules.into_iter().filter_map(|spec| spec.drill).find(|drill| drill.command.is_some());
+        self.status.check = check.map(|drill| DrillSpec { schedule: None, ..drill });
+    }
+
+    fn advance(&mut self) -> Result<(), String> {
+        if self.status.drill.namespace.is_some() {
+            return self.advance_in_namespace();
+        }
+        let Some(Report { result, error }) = self.status.drill.report.take() else {
+            self.plan.run_job(DRILL, self.owner);
+            self.plan.wake(facts::after(self.view.now, LOOK_EVERY_SECONDS));
+            return Ok(());
+        };
+        let why = error.unwrap_or_default();
+        match result {
+            Some(DrillPhase::Passed) => self.pass(),
+            Some(_) => {
+                self.record(DrillPhase::Failed);
+                return Err(why);
+            }
+            None if self.spec.application.is_some() => return Err(why),
+            None => self.begin_in_namespace(&why)?,
         }
         Ok(())
     }
 
+    fn begin_in_namespace(&mut self, why: &str) -> Result<(), String> {
+        let mut saved = BackupStatus::of(self.backup()?);
+        let mut message = format!("it runs in a namespace, because no sandbox could run it: {why}");
+        let emptied = confinement::confine(&mut saved)?;
+        if !emptied.is_empty() {
+            message += &format!("; not in the backup, and empty in the drill: volume {}", emptied.join(", "));
+        }
+        namespace::check_classes(&self.view, &saved)?;
+        self.prepare()?;
+        self.status.drill = DrillStatus {
+            phase: Some(DrillPhase::Restoring),
+            start_time: Some(facts::whole_seconds(self.view.now)),
+            namespace: Some(namespace::name(self.owner)),
+            message: Some(message),
+            ..self.status.drill.clone()
+        };
+        Ok(())
+    }
+
+    fn backup(&self) -> Result<&'a Arc<Object>, String> {
+        let name = self.status.drill.backup.as_deref().unwrap_or_default();
+        Ok(self.view.get(SET_BACKUP, &self.owner.key.namespace, name).ok_or("the backup was deleted")?)
+    }
+
     fn prepare(&mut self) -> Result<(), String> {
         self.namespace()?;
-        let name = self.status.drill.backup.as_deref().unwrap_or_default();
-        let backup = self.view.get(SET_BACKUP, &self.owner.key.namespace, name);
-        let backup = backup.ok_or("the backup was deleted")?;
-        sandbox::create(&self.view, self.owner, &backup.key.name, super::stored::backup_in(backup)?, &mut self.plan);
+        let backup = self.backup()?;
+        namespace::create(&self.view, self.owner, &backup.key.name, super::stored::backup_in(backup)?, &mut self.plan);
         self.plan.on_refusal = on_refusal(&self.owner.key, PREPARED);
         Ok(())
     }
 
     /// The name of the drill's namespace, unless that cannot be used.
     fn namespace(&self) -> Result<String, String> {
-        let name = sandbox::name(self.owner);
+        let name = namespace::name(self.owner);
         let Some(found) = self.view.get(NAMESPACE, "", &name) else { return Ok(name) };
         if drill_of(found).as_ref() != Some(&self.owner.key) {
             Err(format!("namespace {name} belongs to somebody else"))
@@ -206,7 +265,8 @@ impl<'a> Drill<'a> {
             Err("its namespace was deleted".into())
         } else if cluster::is_suspended(self.view.snapshot, found) {
             Err("it was under way in the backup that this cluster is restored from".into())
-        } else if let Some(other) = self.view.list(NETWORK_POLICY, &name).find(|one| &*one.key.name != sandbox::POLICY)
+        } else if let Some(other) =
+            self.view.list(NETWORK_POLICY, &name).find(|one| &*one.key.name != namespace::POLICY)
         {
             Err(format!("networkpolicy {} was added to its namespace, which ends the isolation", other.key.name))
         } else {
@@ -214,7 +274,7 @@ impl<'a> Drill<'a> {
         }
     }
 
-    fn advance(&mut self) -> Result<(), String> {
+    fn advance_in_namespace(&mut self) -> Result<(), String> {
         let view = self.view;
         if let Some(refused) = self.status.conditions.get(PREPARED) {
             return Err(refused.message.clone().unwrap_or_default());
@@ -222,9 +282,9 @@ impl<'a> Drill<'a> {
         let namespace = self.namespace()?;
         let restore = view.get(SET_RESTORE, &namespace, &self.spec.stateful_set);
         let is_restored = restore.is_some_and(|restore| Phase::of(restore) == Phase::Ready);
-        let timeout = self.spec.drill.as_ref().and_then(|spec| spec.timeout_seconds).unwrap_or(TIMEOUT_SECONDS_DEFAULT);
+        let timeout = self.drill_spec().timeout();
         if self.seconds() >= i64::from(timeout) {
-            self.record(DrillPhase::Failed);
+            // In a namespace, a good backup of a clustered database may never become ready.
             return Err(match restore.filter(|_| !is_restored) {
                 Some(restore) => format!("the set was not ready after {timeout} s: {}", hindrances(&view, restore)),
                 None => format!("the check had not ended after {timeout} s"),
@@ -258,7 +318,8 @@ impl<'a> Drill<'a> {
     /// Runs the owner's command. Returns whether it has succeeded in all pods.
     fn check(&mut self, restore: &Object, timeout_seconds: u32) -> Result<bool, String> {
         let view = &self.view;
-        let spec = self.spec.drill.clone().unwrap_or_default();
+        let spec = self.drill_spec();
+        let is_last = self.seconds() >= spec.last_attempt(self.status.drill.restore_seconds.unwrap_or(0));
         let Some(command) = spec.command else { return Ok(true) };
         let hook = Hook { name: "check".into(), command, container: spec.container, timeout_seconds };
         let set = view.get(STATEFUL_SET, &restore.key.namespace, &restore.key.name).ok_or("the set was deleted")?;
@@ -266,8 +327,12 @@ impl<'a> Drill<'a> {
         for pod in lookup::controlled(view, POD, set) {
             match hook::outcome(view, pod, &hook, &restore.meta.uid, &mut self.plan) {
                 Outcome::Succeeded => passed += 1,
-                Outcome::Failed { why, .. } => return Err(why),
-                Outcome::NotRequested => hook::request(view, pod, &hook, &restore.meta.uid, &mut self.plan),
+                Outcome::Failed { why, .. } if is_last => return Err(why),
+                Outcome::Failed { requested_at, .. } if view.now < facts::after(requested_at, REPEAT_AFTER_SECONDS) => {
+                }
+                Outcome::Failed { .. } | Outcome::NotRequested => {
+                    hook::request(view, pod, &hook, &restore.meta.uid, &mut self.plan)
+                }
                 Outcome::Running => {}
             }
         }
@@ -289,9 +354,12 @@ impl<'a> Drill<'a> {
         self.status.drill.phase = Some(DrillPhase::Passed);
         self.status.drill.seconds = Some(self.seconds());
         self.status.last_proven_restore_time = Some(facts::whole_seconds(self.view.now));
+        self.status.was_checked =
+            Some(self.status.drill.has_check != Some(false) && self.drill_spec().command.is_some());
         self.status.drill_error = None;
         let backup = self.status.drill.backup.as_deref().unwrap_or_default();
-        let text = format!("Backup {backup} was proven in {} s", self.seconds());
+        let seen = if self.status.was_checked == Some(true) { "was proven" } else { "has started, without a check," };
+        let text = format!("Backup {backup} {seen} in {} s", self.seconds());
         self.plan.note(Note::normal(&self.owner.key, "DrillPassed", text));
     }
 
@@ -311,7 +379,7 @@ fn check_volumes(view: &View, namespace: &str) -> Result<(), String> {
         if let Some(why) = directory::error(volume) {
             return Err(format!("claim {}: {why}", claim.key.name));
         }
-        if let Some(node) = directory::node_of(view, volume).filter(|node| sandbox::has_disk_pressure(node)) {
+        if let Some(node) = directory::node_of(view, volume).filter(|node| namespace::has_disk_pressure(node)) {
             return Err(format!("no room: node {} has disk pressure", node.key.name));
         }
     }

@@ -39,6 +39,34 @@ fn step(world: &mut World) -> Value {
     world.view().at(&key()).unwrap().value()["status"].clone()
 }
 
+/// Begins a drill, and has its sandbox report.
+fn report(world: &mut World, report: Value) -> Value {
+    let status = step(world);
+    if status["drill"]["phase"] == "Failed" {
+        return status;
+    }
+    change(world, &key(), json!({"status": {"drill": {"report": report}}}));
+    step(world)
+}
+
+fn begin_in_namespace(world: &mut World) -> Value {
+    report(world, json!({"error": "no room"}))
+}
+
+#[test]
+fn only_a_check_proves_and_a_backup_has_that_of_its_schedule() {
+    for command in [json!(null), json!(["true"])] {
+        let mut world = world("");
+        let spec = json!({"statefulSet": "db", "schedule": "@daily", "drill": {"command": command}});
+        world.put(SET_BACKUP, json!({"metadata": {"name": "nightly", "namespace": "default"}, "spec": spec}));
+        let status = report(&mut world, json!({"result": "Passed"}));
+        assert_eq!(status["check"]["command"], command);
+        assert_eq!(status["wasChecked"], command.is_array());
+        assert_eq!(status["drillResult"], "Passed");
+        assert_eq!(world.store.snapshot().count(SET_RESTORE), 0);
+    }
+}
+
 fn is_removed(world: &World) -> bool {
     show(world, &reconcile(&world.view(), &Key::new(NAMESPACE, "", "drill-u"))).starts_with("delete")
 }
@@ -46,7 +74,7 @@ fn is_removed(world: &World) -> bool {
 #[test]
 fn a_drill_has_the_rules_of_its_home_and_runs_once() {
     let mut world = world(r#"quota q {"spec": {"hard": {"cpu": "2"}}, "status": {"used": {"cpu": "500m"}}}"#);
-    assert_eq!(step(&mut world)["drill"]["phase"], "Restoring");
+    assert_eq!(begin_in_namespace(&mut world)["drill"]["phase"], "Restoring");
     assert_eq!(world.view().get(NAMESPACE, "", "drill-u").unwrap().meta.label("level"), Some("restricted"));
     assert_eq!(world.view().get(QUOTA, "drill-u", "q").unwrap().value()["spec"]["hard"]["cpu"], "1500m");
     assert!(!is_removed(&world));
@@ -67,7 +95,7 @@ fn a_drill_without_room_or_a_namespace_of_its_own_touches_nothing() {
         ("ns drill-u", "namespace drill-u belongs to somebody else"),
     ] {
         let mut world = world(lines);
-        let status = step(&mut world);
+        let status = begin_in_namespace(&mut world);
         assert!(status["drillError"].as_str().unwrap().starts_with(why), "{status}");
         assert_eq!(world.store.snapshot().count(SET_RESTORE), 0);
         assert!(!is_removed(&world));
@@ -84,7 +112,7 @@ fn the_namespace_goes_whatever_ends_the_drill() {
         (cluster::key(), json!({"metadata": {"annotations": {cluster::SUSPENDED_SINCE: "1971-01-01T00:00:00Z"}}})),
     ] {
         let mut world = world("ns kube-system");
-        step(&mut world);
+        begin_in_namespace(&mut world);
         change(&mut world, &changed, patch.clone());
         assert!(step(&mut world)["lastProvenRestoreTime"].is_null());
         assert!(is_removed(&world), "{patch}");

@@ -1,4 +1,4 @@
-//! The namespace of a drill, with the rules of the set's own: its labels, its LimitRanges and the rest of its quotas.
+//! The namespace of a drill whose set no sandbox can run. It has the rules of the set's own.
 
 use k8s_openapi::api::storage::v1::StorageClass;
 use stead_api::{KindName, Object, Quantity};
@@ -7,6 +7,8 @@ use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
 use stead_kinds::stead::set_restore::RestoreSpec;
+use stead_planner::selection::Objects;
+use stead_store::Snapshot;
 
 use crate::controllers::storage::backup::configuration;
 use crate::controllers::storage::volume::directory;
@@ -59,17 +61,8 @@ pub fn create(view: &View, owner: &Object, backup_name: &str, backup: SetBackup,
         add(SECRET, &secret.key.name, copy);
     }
     add(NETWORK_POLICY, POLICY, isolation());
-    for range in view.list(LIMIT_RANGE, home) {
-        add(
-            LIMIT_RANGE,
-            &range.key.name,
-            json!({"apiVersion": "v1", "kind": "LimitRange", "spec": range.value()["spec"]}),
-        );
-    }
-    for quota in view.list(QUOTA, home) {
-        let mut spec = quota.value()["spec"].clone();
-        spec["hard"] = rest_of(quota);
-        add(QUOTA, &quota.key.name, json!({"apiVersion": "v1", "kind": "ResourceQuota", "spec": spec}));
+    for (key, rule) in rules_of(view.snapshot, home).into_iter().filter(|(key, _)| key.kind != NAMESPACE) {
+        add(key.kind, &key.name, rule);
     }
     let mut spec = RestoreSpec { backup: backup_name.into(), ..RestoreSpec::default() };
     if backup.spec.repository.is_some() {
@@ -79,6 +72,25 @@ pub fn create(view: &View, owner: &Object, backup_name: &str, backup: SetBackup,
         spec.from_namespace = Some(home.into());
     }
     add(SET_RESTORE, &backup.spec.stateful_set, spec.object(json!({"annotations": {MAY_COPY: "configmaps,secrets"}})));
+}
+
+/// What limits a drill: the labels of its namespace, its LimitRanges, and what is left of its quotas.
+pub fn rules_of(objects: &Snapshot, home: &str) -> Objects {
+    let mut rules = Objects::new();
+    for object in
+        objects.list(LIMIT_RANGE, home).chain(objects.list(QUOTA, home)).chain(objects.find(NAMESPACE, "", home))
+    {
+        let old = object.value();
+        let mut rule = json!({"apiVersion": "v1", "kind": old["kind"], "spec": old["spec"], "metadata": {}});
+        for field in ["name", "namespace", "labels"] {
+            put(&mut rule["metadata"], field, old["metadata"].get(field).cloned());
+        }
+        if object.key.kind == QUOTA {
+            rule["spec"]["hard"] = rest_of(object);
+        }
+        rules.insert(object.key.clone(), rule);
+    }
+    rules
 }
 
 fn isolation() -> Value {
@@ -101,8 +113,9 @@ fn rest_of(quota: &Object) -> Value {
     let mut rest = json!({});
     for (name, hard) in quota["spec"]["hard"].as_object().into_iter().flatten() {
         let name = name.as_str();
-        let is_count =
-            name.starts_with("count/") || matches!(name, "secrets" | "configmaps" | "services" | "resourcequotas");
+        let is_count = name.starts_with("count/")
+            || name.starts_with("services.")
+            || matches!(name, "secrets" | "configmaps" | "services" | "resourcequotas");
         if !is_count || matches!(name, "count/pods" | "count/persistentvolumeclaims") {
             let left = millis(hard).saturating_sub(millis(&quota["status"]["used"][name])).max(0);
             rest[name] = json!(Quantity::from_milli(left).to_string());
