@@ -126,6 +126,12 @@ struct Links<'a> {
     owner_uids: BTreeSet<&'a str>,
     releases: BTreeSet<&'a str>,
     pod_labels: Vec<TextMap>,
+    selectors: Vec<LabelSelector>,
+}
+
+fn labels_of(object: &Value) -> TextMap {
+    let labels = object["metadata"]["labels"].as_object().into_iter().flatten();
+    labels.filter_map(|(label, value)| Some((label.clone(), value.as_str()?))).collect()
 }
 
 fn owner_uids(object: &Value) -> impl Iterator<Item = &str> {
@@ -165,8 +171,8 @@ impl<'a> Links<'a> {
             name(SERVICE_ACCOUNT, pod["serviceAccountName"].as_str().unwrap_or("default"));
             name(SERVICE, spec["serviceName"].as_str().unwrap_or_default());
             let holder = if key.kind == POD { object } else { &spec["template"] };
-            let labels = holder["metadata"]["labels"].as_object().into_iter().flatten();
-            self.pod_labels.push(labels.filter_map(|(label, value)| Some((label.clone(), value.as_str()?))).collect());
+            self.pod_labels.push(labels_of(holder));
+            self.selectors.extend(spec.get("selector").and_then(|one| LabelSelector::from_value(Some(one)).ok()));
         }
         match key.kind {
             ROLE_BINDING if object["roleRef"]["kind"] == "Role" => {
@@ -202,7 +208,9 @@ impl<'a> Links<'a> {
             self.names.contains(&Target::new(kind, reference["namespace"].as_str().unwrap_or(&key.namespace), name))
         };
         match key.kind {
-            SERVICE => spec["selector"].is_object() && self.selects(&json!({"matchLabels": spec["selector"]})),
+            // The application itself fills the Endpoints of a Service without a selector.
+            SERVICE if spec["selector"].is_null() => self.selectors.iter().any(|one| one.matches(&labels_of(object))),
+            SERVICE => self.selects(&json!({"matchLabels": spec["selector"]})),
             DISRUPTION_BUDGET => spec["selector"].is_object() && self.selects(&spec["selector"]),
             NETWORK_POLICY => self.selects(&spec["podSelector"]),
             ROLE_BINDING => list(&object["subjects"]).iter().any(is_chosen),
