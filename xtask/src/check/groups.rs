@@ -119,11 +119,15 @@ pub const ALL: &[Group] = &[
     group("packages, firewalls, alert rules", "package:: system::firewalls:: system::alerts::each_rule", &[Apt]),
     group(
         "databases",
-        "clients::patroni:: clients::postgres:: clients::tutorials:: system::examples:: system::traffic:: system::promises::",
+        "clients::patroni:: clients::postgres:: clients::tutorials:: system::examples:: system::traffic:: system::promises:: \
+         system::sandboxes::",
         &[
             Apt,
             Package("postgresql", "pg_ctlcluster"),
             program("patroni"),
+            program("redis-server"),
+            Package("etcd-server", "etcd"),
+            Package("etcd-client", "etcdctl"),
             Package("libzookeeper-java", "/usr/share/java/zookeeper.jar"),
             Package("default-jre-headless", "/usr/lib/jvm/default-java"),
             program("ncat"),

@@ -103,6 +103,7 @@ fn patroni_keeps_a_leader_and_what_was_written() {
     let cluster = Cluster::up("patroni");
     debian::load(&cluster, IMAGE, &PACKAGES, settings());
     start(&cluster, &manifest());
+    its_copies_run_beside_it(&cluster);
     a_leader_without_place_is_replaced(&cluster);
     a_dead_server_is_replaced(&cluster);
     a_switchover_is_obeyed(&cluster);
@@ -177,6 +178,20 @@ fn writes_on(cluster: &Cluster) {
         let now = accepted(cluster).len();
         if now > before + 5 { Ok(()) } else { Err(format!("{now} after {before}")) }
     });
+}
+
+fn its_copies_run_beside_it(cluster: &Cluster) {
+    let first = leader(cluster);
+    let before = accepted(cluster).len();
+    let write =
+        r#"psql postgres://postgres:secret@pg -c "update numbers set number = -number returning 1" | grep rows"#;
+    cluster.stead(&format!("protect sts/pg --schedule @yearly --check '{write}'")).ok();
+    cluster.eventually("stead status --data-dir data | grep 'a restore was proven'");
+    cluster.stead("sandbox create copy sts/pg").ok();
+    cluster.eventually(&format!("kubectl --context sandbox-copy exec pg-0 -- {write}"));
+    cluster.stead("sandbox delete copy").ok();
+    assert_eq!(replicates(cluster, 1), first);
+    assert!(accepted(cluster)[before..].windows(2).all(|pair| pair[1] == pair[0] + 1), "a write has failed");
 }
 
 /// The leader's pod is taken by force, and its node takes no other: another pod leads when the lease has run out.

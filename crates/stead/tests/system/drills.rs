@@ -31,12 +31,12 @@ fn a_drill_proves_a_backup_in_isolation_and_leaves_nothing() {
         json!([{"secretRef": {"name": "pw"}}, {"configMapRef": {"name": "settings"}}]);
     sets::roll_out(cluster, &set);
 
-    let original = "wget -qO- db-0.db.default/owners";
-    cluster.kubectl(&format!("exec db-1 -- {original}")).says("db-0");
-    let check = format!("test ${{#PW}}$MODE = 6fast && test $(wget -qO- db-0.db/owners | wc -l) = 2 && ! {original}");
+    // The copy has started once more than the original. The first attempt of the check fails.
+    let check =
+        "test ${#PW}$MODE = 6fast && test $(wget -qO- db-0.db.default/owners | wc -l) = 2 && ! mkdir /data/once";
     let drill = json!({"command": ["sh", "-c", check]});
     apply("SetBackup", "near", json!({"statefulSet": "db", "drill": drill}));
-    cluster.eventually(&format!("kubectl get namespaces | grep drill- && kill -9 {}", cluster.pid()));
+    cluster.eventually(&format!("ls data/sandbox/drill-*/lock && kill -9 {}", cluster.pid()));
     cluster.start("").ok();
     cluster.wait("setbackup/near", "jsonpath={.status.lastProvenRestoreTime}");
 
@@ -48,9 +48,27 @@ fn a_drill_proves_a_backup_in_isolation_and_leaves_nothing() {
     cluster.stead("status").says("drills default/far: last proven restore 20");
     cluster.kubectl("get --raw /metrics").says(r#"stead_backup_drill_failing{namespace="default",schedule="far"} 0"#);
 
-    apply("SetBackup", "near", json!({"statefulSet": "db", "drill": {"command": ["cat", "/data/table"]}}));
+    apply(
+        "SetBackup",
+        "near",
+        json!({"statefulSet": "db", "drill": {"command": ["sh", "-c", "seq 9999 >&2; cat /data/table"], "timeoutSeconds": 25}}),
+    );
     let said = cluster.stead("backup --drill near").fails();
     assert!(said.contains("check failed in pod") && said.contains("/data/table"), "{said}");
+    cluster.eventually("! ls data/sandbox/*");
+
+    // No sandbox has this resource of the node.
+    cluster
+        .kubectl(r#"patch node node-0 --subresource status -p '{"status": {"capacity": {"example.com/key": "9"}}}'"#)
+        .ok();
+    let mut large = sets::manifest(cluster, "large", &[]);
+    large["spec"]["replicas"] = json!(1);
+    large["spec"]["template"]["spec"]["containers"][0]["resources"] = json!({"limits": {"example.com/key": 1}});
+    large["spec"]["volumeClaimTemplates"] = set["spec"]["volumeClaimTemplates"].clone();
+    sets::roll_out(cluster, &large);
+    cluster.stead("backup sts/large").ok();
+    let said = cluster.stead("drill sts/large 2>&1").says("has started");
+    assert!(said.contains("it runs in a namespace") && !said.contains("proven"), "{said}");
     cluster.eventually("! kubectl get namespaces,pv | grep drill-");
     assert_eq!(sets::take_log(cluster, "db"), "", "no drill has written to the node's directory");
 

@@ -51,6 +51,15 @@ pub fn etcd(name: &str) -> Image {
     Image { names: vec![name.to_owned()], layer: layer.done(), config }
 }
 
+/// BusyBox, and these programs of this machine's `/usr/bin`.
+pub fn busybox_with(name: &str, programs: &[&str]) -> Image {
+    let mut layer = Layer::default();
+    layer.busybox();
+    layer.accounts();
+    programs.iter().for_each(|program| layer.program(&format!("/usr/bin/{program}")));
+    Image { names: vec![name.to_owned()], layer: layer.done(), config: json!({"Env": ["PATH=/bin:/usr/bin"]}) }
+}
+
 /// The newest major release of PostgreSQL on this machine.
 pub fn postgres_release() -> u32 {
     let all = fs::read_dir("/usr/lib/postgresql").expect("the package postgresql is installed").flatten();

@@ -90,6 +90,7 @@ mod restores;
 mod rootless;
 mod runtime_packages;
 mod safety;
+mod sandboxes;
 mod servers;
 mod set_identity;
 mod set_rollouts;

@@ -11,7 +11,7 @@ const CLASS: &str = "---
 {apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: fast}, provisioner: stead.local/directory,
  parameters: {disk: ssd, speed: high}, volumeBindingMode: WaitForFirstConsumer, allowVolumeExpansion: true}";
 
-struct Mounted<'a>(&'a Cluster);
+pub struct Mounted<'a>(pub &'a Cluster);
 
 impl Drop for Mounted<'_> {
     fn drop(&mut self) {

@@ -222,9 +222,12 @@ fn no_more_is_lost_than_was_promised() {
     run.install();
     run.write();
     run.stead(&format!("repository add offsite {URL} --credentials bucket.env")).says("safe place");
-    let check = "until pg_isready; do sleep 1; done; psql -c \"table orders\"";
+    let check = "psql -c \"table orders\"";
     run.stead(&format!("protect sts/db -n shop --to offsite --schedule @yearly --check '{check}'")).ok();
     cluster.eventually("kubectl -n shop get setbackups -o yaml | grep 'storedDrillResult: Passed'");
+    cluster
+        .kubectl(r#"-n shop patch setbackup db-offsite --type merge -p '{"spec": {"drill": {"timeoutSeconds": 30}}}'"#)
+        .ok();
 
     for deed in [AwaitClusterBackup, GiveUpBackup, FailDrill] {
         run.act(deed);
