@@ -14,7 +14,7 @@ use crate::controllers::storage::volume::directory;
 use crate::facts::names::CLAIM;
 use crate::facts::ordinal::ordinal_in;
 use crate::facts::{self, matching};
-use crate::index::{ClaimOwners, NumberSet, TemplateClaims};
+use crate::index::{ClaimOwners, NumberSet, PodState, TemplateClaims};
 use crate::plan::{Action, Plan};
 
 pub fn name_of(set: &Set, template: &str, ordinal: i64) -> String {
@@ -36,6 +36,11 @@ pub fn create_missing(set: &Set, ordinal: i64, plan: &mut Plan) -> bool {
         }
         let name = name_of(set, template, ordinal);
         let what = |middle: &str| format!("Create Claim {name} {middle}Pod {pod} in StatefulSet {}", set.name());
+        if let Some(source) = source(set, value, ordinal)
+            && seeds.is_empty()
+        {
+            super::seed::warn_of_leader(set, source, ordinal, plan);
+        }
         let mut claim = new(set, template, ordinal, value);
         for seed in seeds.iter().filter(|seed| seed.is_for(template)) {
             seed.apply(&mut claim);
@@ -72,7 +77,7 @@ fn new(set: &Set, name: &str, ordinal: i64, template: &Value) -> Value {
     {
         spec["resources"]["requests"]["storage"] = size.clone();
     }
-    if let Some(before) = predecessor(set, template, ordinal) {
+    if let Some(before) = source(set, template, ordinal) {
         spec["dataSource"] = json!({"kind": "PersistentVolumeClaim", "name": name_of(set, name, before)});
         if let Some(source) = find(set, name, before) {
             let capacity = directory::volume_of(&set.view, source).map(|volume| matching::capacity(volume));
@@ -83,9 +88,28 @@ fn new(set: &Set, name: &str, ordinal: i64, template: &Value) -> Value {
     json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": spec})
 }
 
-/// The replica whose volume a new claim starts as a copy of.
-pub fn predecessor(set: &Set, template: &Value, ordinal: i64) -> Option<i64> {
-    set.wanted.previous(ordinal - 1).filter(|_| copies_predecessor(template))
+/// The replica whose volume a new claim starts as a copy of: the one before it, or a follower if that leads.
+/// A copy of a leader may take itself for one, never catch up, and win the next election.
+pub fn source(set: &Set, template: &Value, ordinal: i64) -> Option<i64> {
+    if !copies_predecessor(template) {
+        return None;
+    }
+    let before = set.wanted.previous(ordinal - 1)?;
+    if set.options.leader.is_none() {
+        return Some(before);
+    }
+    let pods = Pods::of(set);
+    let leaders = pods.leaders(set);
+    if !leaders.contains(before) {
+        return Some(before);
+    }
+    let name = template["metadata"]["name"].as_str()?;
+    let can_serve = |peer: &i64| {
+        set.wanted.contains(*peer)
+            && !leaders.contains(*peer)
+            && find(set, name, *peer).is_some_and(|claim| !claim.meta.is_deleting())
+    };
+    Some(pods.with(PodState::is_healthy).find(can_serve).unwrap_or(before))
 }
 
 pub fn copies_predecessor(template: &Value) -> bool {

@@ -107,7 +107,7 @@ pub fn volumes(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Seed>> {
         return Some(Vec::new());
     }
     let copied: Vec<(&str, i64)> =
-        missing().filter_map(|(name, template)| Some((name, claims::predecessor(set, template, ordinal)?))).collect();
+        missing().filter_map(|(name, template)| Some((name, claims::source(set, template, ordinal)?))).collect();
     let Some(&(_, before)) = copied.first() else { return Some(Vec::new()) };
     let source = Pods::of(set).member(set, before).filter(|member| member.is_running_and_available());
     let mut volumes = copy_of(set, ordinal, source.map(|member| member.ordinal), plan)?;
@@ -170,9 +170,18 @@ fn history_of(set: &Set, ordinal: i64, name: &str) -> History {
     holders.iter().rev().find_map(|holder| holder.meta.annotation(RESTORED)).map(History::parse).unwrap_or_default()
 }
 
+pub fn warn_of_leader(set: &Set, source: i64, ordinal: i64, plan: &mut Plan) {
+    if set.options.leader.is_some() && Pods::of(set).leaders(set).contains(source) {
+        let [new, leader] = [ordinal, source].map(|ordinal| set.pod_name(ordinal));
+        let message = format!("No follower is ready, so {new} starts with the data of the leader {leader}");
+        plan.note(note(set, false, "ClonedFromLeader", message));
+    }
+}
+
 fn copy_of(set: &Set, ordinal: i64, source: Option<i64>, plan: &mut Plan) -> Option<Vec<Seed>> {
     let Some(seed) = find(set, ordinal) else {
         let source = source?;
+        warn_of_leader(set, source, ordinal, plan);
         let spec = BackupSpec { ordinal: Some(source), ..BackupSpec::of_set(set.name()) };
         let metadata = json!({"name": name(set, ordinal), "namespace": set.namespace(),
             "ownerReferences": [set.owner_reference()]});

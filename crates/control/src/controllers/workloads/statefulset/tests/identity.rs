@@ -34,6 +34,21 @@ fn a_replica_may_start_with_a_copy_of_the_volume_before_x08() {
 }
 
 #[test]
+fn a_replica_is_a_copy_of_the_leader_only_if_no_follower_is_ready() {
+    let template = json!({"metadata": {"name": "data", "annotations": {"stead.local/data-source": "predecessor"}}});
+    let set = json!({"metadata": {"annotations": {"stead.local/leader-label": "role=primary"}},
+        "spec": {"replicas": 3, "podManagementPolicy": "Parallel", "volumeClaimTemplates": [template]}});
+    for (follower, source) in [("ready", "data-web-0"), ("running", "data-web-1")] {
+        let plan = plan(&world(&format!(
+            "sts web {set}\npvc data-web-0\npvc data-web-1\npod web-0 owner=sts/web label=app:web {follower}\n\
+             pod web-1 owner=sts/web label=app:web ready label=role:primary"
+        )));
+        assert_eq!(created(&plan, "PersistentVolumeClaim")[0]["spec"]["dataSource"]["name"], source);
+        assert_eq!(format!("{plan:?}").contains("ClonedFromLeader"), source == "data-web-1");
+    }
+}
+
+#[test]
 fn claims_grow_with_changed_templates_alone_x03() {
     let set = |annotation: &str| {
         let text = format!(
