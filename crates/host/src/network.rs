@@ -112,6 +112,14 @@ impl Network {
         Ok(pod)
     }
 
+    /// Keeps these addresses for the pods that ask for them.
+    pub fn reserve(&self, is_reserved: impl Fn(Ipv4Addr) -> bool + Send + Sync + 'static) -> Result<(), NetworkError> {
+        self.call("reserve addresses", move |state| {
+            state.links.is_reserved = Box::new(is_reserved);
+            Ok(())
+        })
+    }
+
     /// Calls this with the uid and the address of each pod before anything of it runs; without success it does not
     /// start.
     pub fn before_start(&self, prepare: impl Fn(&str, Ipv4Addr) -> Result<(), NetworkError> + Send + Sync + 'static) {

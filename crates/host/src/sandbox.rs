@@ -101,6 +101,8 @@ impl Host {
             let earlier = self.sandbox_record(uid)?.and_then(|record| record.ip);
             let pod = self.attach_network(uid, &pins, spec.address.or(earlier))?;
             if let Some(address) = spec.address.filter(|address| pod.0 != Some(*address)) {
+                // The next attempt would find the pod with this other address.
+                self.detach_network(uid)?;
                 return Err(io::Error::other(format!("its stable address {address} is still in use")));
             }
             ip = pod.0;

@@ -1,5 +1,6 @@
 //! StatefulSet (S-01 … S-20, ST-10, ST-13, X-02, X-12).
 
+pub mod addresses;
 pub mod options;
 pub mod overrides;
 

@@ -5,6 +5,7 @@
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Pod, PodDNSConfig, PodSpec};
+use stead_kinds::statefulset::addresses::{RESTORED_FOR, held_by};
 use stead_kinds::statefulset::options::{ADDRESS, STABLE_ADDRESS};
 
 use crate::NodeConfig;
@@ -39,7 +40,13 @@ pub fn spec(pod: &PodState, typed: &Pod, spec: &PodSpec, context: &PlanContext, 
 
 /// The stable address of a pod. Anybody can write the annotation, but not the IPAddress.
 fn stable_address(pod: &PodState, context: &PlanContext) -> Option<IpAddr> {
-    let name = pod.object.as_ref()?.meta.annotation(ADDRESS)?;
+    let object = pod.object.as_ref()?;
+    // Nothing makes a pod with a restored address wait for the annotation.
+    let held = held_by(context.snapshot, &object.key);
+    if let Some(address) = held.iter().find(|one| one.meta.annotation(RESTORED_FOR) == Some(&object.key.name)) {
+        return address.key.name.parse().ok();
+    }
+    let name = object.meta.annotation(ADDRESS)?;
     let holder = &context.snapshot.find("ipaddresses.networking.k8s.io", "", name)?.value()["spec"]["parentRef"];
     name.parse().ok().filter(|_| {
         holder["resource"] == "pods" && holder["namespace"] == *pod.pod.namespace && holder["name"] == *pod.pod.name

@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::rbac::v1::ClusterRole;
 use stead_api::{Key, KindName, Object};
 use stead_kinds::gateway::{GATEWAYS, Gateway, ROUTES, Reference, Route, RuleSpec};
+use stead_kinds::statefulset::addresses;
 use stead_kinds::stead::Phase;
 use stead_kinds::workload::dependency;
 use stead_net::gateway::parent;
@@ -174,7 +175,7 @@ fn only_link_of(object: &Object) -> Option<Link> {
         AUTOSCALER => Some(link_to_target(object)),
         CLUSTER_ROLE => object.view::<ClusterRole>().aggregation_rule.as_ref().map(|_| Link::AggregatedRole),
         INGRESS => Some(Link::To(Key::new(INGRESS_CLASS, "", &stead_kinds::ingress::class_name(object)?))),
-        IP_ADDRESS => Some(Link::StableAddressIn(Arc::clone(&crate::facts::statefulset::holder(object)?.namespace))),
+        IP_ADDRESS => Some(Link::StableAddressIn(Arc::clone(&addresses::holder(object)?.namespace))),
         NAMESPACE => meta.is_deleting().then_some(Link::TerminatingNamespace),
         POD => Some(Link::TrackedBy(
             crate::facts::job::tracking_job(object)?,

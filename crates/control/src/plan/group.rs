@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use stead_api::{Key, KindName, Object};
+use stead_kinds::statefulset::addresses::holder;
 
 use crate::facts::names::{LEASE, NODE_LEASES, POD};
-use crate::facts::statefulset::holder;
 use crate::facts::volume::{ends_of, key_on};
 use crate::index::links::Link;
 use crate::index::pending_pods::{ClassId, Classes};

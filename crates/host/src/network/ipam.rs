@@ -43,13 +43,13 @@ impl Pool {
         claimed
     }
 
-    /// Allocates the next free address; `None` if all are used.
-    pub fn allocate(&mut self) -> Option<Ipv4Addr> {
+    /// Allocates the next free address; `None` if all are used or reserved.
+    pub fn allocate(&mut self, is_reserved: impl Fn(Ipv4Addr) -> bool) -> Option<Ipv4Addr> {
         let (low, high) = (u32::from(self.node()) + 1, u32::from(self.range.last()) - 1);
         let last = u32::from(self.last);
         let behind = (last + 1).max(low)..=high;
         let around = low..=last.min(high);
-        let ip = behind.chain(around).map(Ipv4Addr::from).find(|ip| !self.used.contains(ip))?;
+        let ip = behind.chain(around).map(Ipv4Addr::from).find(|ip| !self.used.contains(ip) && !is_reserved(*ip))?;
         self.used.insert(ip);
         self.last = ip;
         Some(ip)
@@ -84,15 +84,15 @@ mod tests {
     fn addresses_are_allocated_in_ascending_order_and_released_ones_reused_last() {
         let mut pool = pool("10.244.1.0/29");
         assert_eq!(pool.node(), ip("10.244.1.1"));
-        assert_eq!(pool.allocate(), Some(ip("10.244.1.2")));
-        assert_eq!(pool.allocate(), Some(ip("10.244.1.3")));
+        assert_eq!(pool.allocate(|_| false), Some(ip("10.244.1.2")));
+        assert_eq!(pool.allocate(|_| false), Some(ip("10.244.1.3")));
         pool.release(ip("10.244.1.2"));
         for rest in ["10.244.1.4", "10.244.1.5", "10.244.1.6", "10.244.1.2"] {
-            assert_eq!(pool.allocate(), Some(ip(rest)));
+            assert_eq!(pool.allocate(|_| false), Some(ip(rest)));
         }
-        assert_eq!(pool.allocate(), None);
+        assert_eq!(pool.allocate(|_| false), None);
         pool.release(ip("10.244.1.4"));
-        assert_eq!(pool.allocate(), Some(ip("10.244.1.4")));
+        assert_eq!(pool.allocate(|_| false), Some(ip("10.244.1.4")));
     }
 
     #[test]
@@ -103,7 +103,14 @@ mod tests {
         for refused in ["10.244.1.0", "10.244.1.1", "10.244.1.15", "10.244.2.7"] {
             assert!(!pool.claim(ip(refused)), "{refused}");
         }
-        assert_eq!(pool.allocate(), Some(ip("10.244.1.8")));
+        assert_eq!(pool.allocate(|_| false), Some(ip("10.244.1.8")));
+    }
+
+    #[test]
+    fn a_reserved_address_is_left_for_the_pod_that_claims_it() {
+        let mut pool = pool("10.244.1.0/29");
+        assert_eq!(pool.allocate(|one| one == ip("10.244.1.2")), Some(ip("10.244.1.3")));
+        assert!(pool.claim(ip("10.244.1.2")));
     }
 
     #[test]

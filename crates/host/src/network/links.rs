@@ -65,6 +65,8 @@ pub struct Links {
     dual_stack: Option<PodRanges>,
     nodes: BTreeMap<String, Pool>,
     pods: BTreeMap<String, Ipv4Addr>,
+    /// Whether only a pod that asks for this address gets it.
+    pub is_reserved: Box<dyn Fn(Ipv4Addr) -> bool + Send + Sync>,
 }
 
 impl Links {
@@ -81,6 +83,7 @@ impl Links {
             dual_stack: config.dual_stack(),
             nodes: BTreeMap::new(),
             pods: BTreeMap::new(),
+            is_reserved: Box::new(|_| false),
         };
         for node in &config.nodes {
             let pool = Pool::new(node.range)
@@ -229,13 +232,15 @@ impl Links {
         if let Some(ip) = wanted.filter(|ip| is_stable(ip) && !self.pods.values().any(|used| used == ip)) {
             return Ok(ip);
         }
-        let pool = self.nodes.get_mut(node).ok_or_else(|| fail("find node", node, "it has no pod range here"))?;
+        // A restored one may be in that of any node.
         if let Some(ip) = wanted
-            && pool.claim(ip)
+            && self.nodes.values_mut().any(|pool| pool.claim(ip))
         {
             return Ok(ip);
         }
-        pool.allocate().ok_or_else(|| fail("allocate address for pod", uid, format!("range {} is full", pool.range())))
+        let pool = self.nodes.get_mut(node).ok_or_else(|| fail("find node", node, "it has no pod range here"))?;
+        pool.allocate(&self.is_reserved)
+            .ok_or_else(|| fail("allocate address for pod", uid, format!("range {} is full", pool.range())))
     }
 
     /// Creates the pod's network namespace, its veth pair, and the addresses and routes on both sides.

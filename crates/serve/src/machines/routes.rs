@@ -71,6 +71,7 @@ impl Drop for Routes {
 pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>) -> std::io::Result<Routes> {
     let is_stopping = Arc::new(Mailbox::<bool>::default());
     let (teller, inbox, weak) = (Arc::clone(&is_stopping), Arc::clone(&is_stopping), Arc::downgrade(server));
+    let pod_range = config.pod_cidr;
     server.plane.listen(Box::new(move |head, keys| {
         let has_peers = weak.upgrade().is_some_and(|server| !server.machines.ways.load().is_empty());
         let matters = |key: &stead_api::Key| match key.kind {
@@ -82,6 +83,7 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>) -> s
                     || has_peers
             }
             "namespaces" => &*key.name == "kube-system",
+            "ipaddresses.networking.k8s.io" => has_peers && key.name.parse().is_ok_and(|ip| pod_range.contains(ip)),
             "pods" => {
                 has_peers && head.store.snapshot.get(key).is_some_and(|pod| pod.meta.annotation(ADDRESS).is_some())
             }
@@ -180,7 +182,8 @@ fn routes(server: &Server, config: &Config, snapshot: &Snapshot) -> Vec<Route> {
         route.peer.ranges.push(range);
     }
     let stable = snapshot.list("ipaddresses.networking.k8s.io", "").filter_map(|address| {
-        let range = address.key.name.parse().ok().map(Cidr::host).filter(is_foreign)?;
+        // A restored address may be in this machine's range while its pod runs on another.
+        let range = address.key.name.parse().ok().filter(|ip| config.pod_cidr.contains(*ip)).map(Cidr::host)?;
         let holder = &address.value()["spec"]["parentRef"];
         let pod = snapshot.find("pods", holder["namespace"].as_str()?, holder["name"].as_str()?)?;
         Some((machine_of(snapshot.find("nodes", "", pod.field("spec.nodeName")?)?), range))

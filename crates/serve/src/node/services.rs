@@ -15,6 +15,7 @@ use stead_host::dns_server::{DnsConfig, DnsServer, Listeners};
 use stead_host::network::{Network, NetworkError};
 use stead_io::addresses::is_local;
 use stead_io::logging::warn;
+use stead_kinds::names::IP_ADDRESS;
 use stead_kinds::site::Site;
 use stead_net::dns::ZoneConfig;
 use stead_net::policy::{Policies, PolicyRules};
@@ -143,6 +144,11 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>, runt
     let (tables, dual_stack) = (families.map(table).collect(), config.dual_stack());
     let teller = Arc::clone(&news);
     server.redirects.on_change(move || teller.tell(|news| news.is_filter_changed = true));
+    let weak = Arc::downgrade(server);
+    network.reserve(move |ip| {
+        let head = weak.upgrade().map(|server| server.plane.head());
+        head.is_some_and(|head| head.store.snapshot.find(IP_ADDRESS, "", &ip.to_string()).is_some())
+    })?;
     let teller = Arc::clone(&news);
     network.before_start(move |uid, ip| {
         let (ready, answer) = sync_channel(1);
