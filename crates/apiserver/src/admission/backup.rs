@@ -6,6 +6,8 @@
 use stead_api::{AdmissionOutput, Errors, FieldPath, Request, Status};
 use stead_json::json;
 use stead_kinds::cronjob::schedule::Schedule;
+use stead_kinds::names::SNAPSHOT;
+use stead_kinds::statefulset::addresses::POD_ADDRESSES;
 use stead_kinds::stead::repository::RepositorySpec;
 use stead_kinds::stead::set_backup::BackupSpec;
 use stead_kinds::stead::set_restore::RestoreSpec;
@@ -162,6 +164,7 @@ pub(super) fn guard(ctx: &Context, request: &Request, pending: &PendingWrite) ->
     let reserved = match pending.kind.storage {
         "namespaces" => DRILL_OF,
         BACKUPS => HOOKS_ONLY,
+        SNAPSHOT => return guard_addresses(ctx, request, pending),
         _ => return Ok(()),
     };
     if request.user.is_controller() {
@@ -177,6 +180,7 @@ pub(super) fn guard(ctx: &Context, request: &Request, pending: &PendingWrite) ->
         return Ok(());
     }
     for field in [
+        "addresses",
         "configuration",
         "drill",
         "drillError",
@@ -195,6 +199,18 @@ pub(super) fn guard(ctx: &Context, request: &Request, pending: &PendingWrite) ->
         return rights_to_drill(ctx, request, pending);
     }
     Ok(())
+}
+
+/// A restore from the snapshot reserves these addresses.
+fn guard_addresses(ctx: &Context, request: &Request, pending: &PendingWrite) -> Result<(), Status> {
+    let new = pending.new["metadata"]["annotations"][POD_ADDRESSES].as_str();
+    if new.is_none() || new == pending.old.as_ref().and_then(|old| old.meta.annotation(POD_ADDRESSES)) {
+        return Ok(());
+    }
+    let wanted =
+        Attributes { verb: "create", group: "networking.k8s.io", resource: "ipaddresses", ..Attributes::default() };
+    let why = format!("the annotation {POD_ADDRESSES} needs the permission to create ipaddresses");
+    access::allowed(ctx.store.snapshot(), &request.user, &wanted).map(drop).map_err(|_| pending.forbidden(&why))
 }
 
 /// A drill does nothing that its author could not do by hand in the set's namespace.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use stead_api::Quantity;
+use stead_api::{Key, Quantity};
 use stead_json::Value;
 
 use super::condition::Conditions;
@@ -15,6 +15,8 @@ use super::reading::{decode, or_default};
 use super::schema::{immutable, rule};
 use super::writing::encode;
 use super::{KeepRules, Phase};
+use crate::names::POD;
+use crate::statefulset::addresses::Addresses;
 
 /// Snapshots of all volumes of an application at one moment, taken between its hooks.
 #[derive(Clone, Debug)]
@@ -134,6 +136,9 @@ pub struct BackupStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(test, schemars(inner(range(min = 0))))]
     pub ordinals: Vec<i64>,
+    /// The addresses that the replicas had, which a restore under the old name gives back.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<PodAddress>,
     /// The claims that the pods mount and that are not copied.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub left_out: Vec<LeftOut>,
@@ -230,6 +235,11 @@ impl BackupStatus {
         self.volumes.iter().filter_map(|volume| volume.ordinal).chain(self.ordinals.iter().copied()).collect()
     }
 
+    pub fn addresses_in(&self, namespace: &str) -> Addresses {
+        let entry = |one: &PodAddress| Some((Key::new(POD, namespace, &one.pod), one.address.parse().ok()?));
+        self.addresses.iter().filter_map(entry).collect()
+    }
+
     pub fn volume_of(&self, claim: &str) -> Option<&CopiedClaim> {
         self.volumes.iter().find(|volume| volume.claim == claim)
     }
@@ -276,6 +286,16 @@ impl CopiedClaim {
     pub fn has_template(&self, name: &str) -> bool {
         self.template.as_deref() == Some(name)
     }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", default)]
+pub struct PodAddress {
+    /// The name of the pod.
+    pub pod: String,
+    /// Its IPv4 address.
+    pub address: String,
 }
 
 /// A claim that a backup has only in part, or not at all.
@@ -325,6 +345,7 @@ impl RetainedRecord {
             size: status.size,
             volumes: status.volumes,
             ordinals: status.ordinals,
+            addresses: status.addresses,
             left_out: status.left_out,
             stateful_set: status.stateful_set,
             service: status.service,

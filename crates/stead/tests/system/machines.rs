@@ -31,6 +31,7 @@ fn pods_and_kubectl_reach_every_machine() {
         ("streams", streams),
         ("rights", rights),
         ("backup", backup),
+        ("addresses", addresses),
         ("policy", policy),
     ]);
     println!("{}", cluster.sh("stead status --data-dir near").ok());
@@ -103,6 +104,24 @@ fn rights(cluster: &Cluster) {
             .contains("forbidden")
     );
     assert!(cluster.sh("stead token create --data-dir far").fails().contains("run the command there"));
+}
+
+/// A pod that is restored on another machine has an address from the range of its old one.
+fn addresses(cluster: &Cluster) {
+    let mut set = crate::sets::manifest(cluster, "moved", &[]);
+    set["spec"]["replicas"] = 1.into();
+    cluster.sh("kubectl uncordon near && kubectl cordon node-0 far").ok();
+    crate::sets::roll_out(cluster, &set);
+    let address = cluster.value("pod moved-0", "{.status.podIP}");
+    cluster.apply("apiVersion: stead.local/v1\nkind: SetBackup\nmetadata: {name: moved}\nspec: {statefulSet: moved}");
+    cluster.wait("setbackup/moved", "condition=Ready");
+    cluster.sh("kubectl delete sts/moved pvc/data-moved-0 && kubectl cordon near && kubectl uncordon far").ok();
+    cluster.apply("apiVersion: stead.local/v1\nkind: SetRestore\nmetadata: {name: moved}\nspec: {backup: moved}");
+    cluster.wait("setrestore/moved", "condition=Ready");
+    assert_eq!(cluster.value("pod moved-0", "{.spec.nodeName}/{.status.podIP}"), format!("far/{address}"));
+    for client in ["db-0", "db-1", "db-2"] {
+        cluster.eventually(&format!("{} | grep moved-0", fetch(client, &address)));
+    }
 }
 
 fn backup(cluster: &Cluster) {

@@ -42,9 +42,11 @@ fn x09_a_set_is_backed_up_between_its_hooks_and_restored() {
     assert_eq!(of_pods(&cluster, "db", "metadata.name"), "db-0 db-1 db-2");
     assert_eq!(cluster.value("service copy", "{.spec.selector.app}"), "copy");
     reaches(&cluster, "SetRestore", "db", json!({"backup": "first"}), "Pending");
+    let addresses = of_pods(&cluster, "db", "status.podIP");
     cluster.sh("kubectl delete sts db && kubectl delete pvc -l app=db").ok();
     cluster.wait("setrestore/db", "condition=Ready");
     assert_eq!(data(&cluster, "db-2"), "frozen owners db-2 db-2");
+    assert_eq!(of_pods(&cluster, "db", "status.podIP"), addresses);
 
     refused(
         &cluster,

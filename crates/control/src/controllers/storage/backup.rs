@@ -8,6 +8,7 @@
 //! pod. The second hook runs whatever has failed, also if the backup is deleted meanwhile. A failed backup keeps no
 //! snapshots. An object that does not decode is left alone, and its condition Ready says why.
 
+mod addresses;
 mod companions;
 pub mod configuration;
 mod contents;

@@ -76,6 +76,7 @@ pub fn record(set: &Set, backup: &Object, state: &mut SetBackup) -> Result<(), S
         set.object.meta.annotations.iter().filter(|(name, _)| name.starts_with("stead.local/")).collect();
     let service = view.get(SERVICE, set.namespace(), set.value["spec"]["serviceName"].as_str().unwrap_or_default());
     state.status = BackupStatus {
+        addresses: super::addresses::record(set, &ordinals),
         ordinals,
         left_out,
         stateful_set: json!({"metadata": {"annotations": annotations}, "spec": set.value["spec"]}),

@@ -19,7 +19,7 @@ use stead_planner::history::{History, RESTORED, Restore};
 use stead_store::Event;
 
 use super::contents::mounted_claims;
-use super::{configuration, on_refusal, restore_into, show, stored};
+use super::{addresses, configuration, on_refusal, restore_into, show, stored};
 use crate::controllers::storage::volume::directory;
 use crate::controllers::storage::volume::search::promised;
 use crate::facts::backup::{home_of, is_in_drill};
@@ -153,6 +153,9 @@ fn progress(
     let mut lines = Vec::from_iter((ready < wanted).then(|| format!("{ready} of {wanted} pods are ready")));
     if let Ok(backup) = backup_of(view, restore, asked) {
         lines.extend(configure(view, restore, asked, &backup.status, &mut Plan::none()));
+        if is_in_old_place(view, restore, asked, &backup) {
+            lines.extend(addresses::lacking(view, restore, &backup.status));
+        }
     }
     (if ready >= wanted { Phase::Ready } else { Phase::Restoring }, (!lines.is_empty()).then(|| lines.join("; ")))
 }
@@ -171,6 +174,12 @@ fn clean_up(view: &View, restore: &Object, claims: &[String], plan: &mut Plan) {
     let unused = claims.filter(|claim| view.index.scheduling.storage.users_of(&claim.key).next().is_none());
     let made = unused.chain(view.get(SERVICE, namespace, &restore.key.name));
     made.filter(|one| is_made_by(one, restore) && !one.meta.is_deleting()).for_each(|one| plan.delete(one));
+}
+
+fn is_in_old_place(view: &View, restore: &Object, asked: &RestoreSpec, backup: &SetBackup) -> bool {
+    let namespace = &*restore.key.namespace;
+    backup.spec.stateful_set == *restore.key.name
+        && asked.from_namespace.as_deref().unwrap_or(home_of(view.snapshot, namespace)) == namespace
 }
 
 fn is_made_by(object: &Object, restore: &Object) -> bool {
@@ -204,8 +213,7 @@ fn create(view: &View, restore: &Object, asked: &RestoreSpec) -> Result<(Plan, V
     if let Some(ordinal) = backup.spec.ordinal {
         (spec["replicas"], spec["ordinals"]) = (json!(1), json!({"start": ordinal}));
     }
-    let is_in_old_place = backup.spec.stateful_set == name
-        && asked.from_namespace.as_deref().unwrap_or(home_of(view.snapshot, namespace)) == namespace;
+    let is_in_old_place = is_in_old_place(view, restore, asked, &backup);
     let mut claims = claims_of_templates(name, &spec, saved)?;
     claims.extend(named_claims(view, restore, asked, &backup, &mut spec)?);
     let labels = &spec["selector"]["matchLabels"];
@@ -246,6 +254,9 @@ fn create(view: &View, restore: &Object, asked: &RestoreSpec) -> Result<(Plan, V
     }
     let metadata = metadata(name, &saved.stateful_set);
     let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": metadata, "spec": spec});
+    if is_in_old_place {
+        addresses::reserve(view, restore, saved, &mut plan);
+    }
     plan.create(STATEFUL_SET, set);
     // A copy is no part of its original's release.
     if is_in_old_place {
