@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use stead_kinds::persistentvolume::exclusions::Exclusions;
+use stead_kinds::statefulset::addresses::Addresses;
 
 pub const FILE: &str = "backup.json";
 pub const FORMAT: u32 = 1;
@@ -37,6 +38,9 @@ pub struct Manifest {
     pub loaded_images: BTreeSet<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub layout: Option<crate::layout::Layout>,
+    /// The addresses that go with the data, where the objects have no pods or those of another moment.
+    #[serde(skip)]
+    pub addresses: Addresses,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -82,6 +82,7 @@ impl Saved {
         let namespace = &point.scope.namespace;
         let mut saved = Saved { objects: Objects::new(), manifest: Manifest::new(true, Vec::new()) };
         saved.manifest.loaded_images.clone_from(&record.loaded_images);
+        saved.manifest.addresses = backup.status.addresses_in(namespace);
         for (kind, object) in &record.objects {
             let [namespace, name] =
                 ["namespace", "name"].map(|field| object["metadata"][field].as_str().unwrap_or_default());

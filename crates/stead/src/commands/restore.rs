@@ -5,6 +5,7 @@
 //! is verified and on disk. Nothing that exists is overwritten.
 
 pub mod accounts;
+pub mod addresses;
 mod application;
 pub mod arguments;
 pub mod claim_data;

@@ -77,6 +77,10 @@ fn a_reset_takes_objects_and_volumes_back() {
     let cluster = &sets::cluster("reset", 2);
     sets::roll_out(cluster, &sets::manifest(cluster, "db", &[]));
     let written = fill(cluster, "db-0", 1);
+    // A node that starts anew would not give it this address by chance.
+    cluster.kubectl("delete pod db-2").ok();
+    sets::complete(cluster, "db");
+    let addresses = sets::of_pods(cluster, "db", "status.podIP");
     cluster.stead("checkpoint seeded").ok();
     assert!(cluster.stead("checkpoint seeded").fails().contains("--delete"));
     let volumes = || cluster.sh("ls data/nodes/*/volumes").ok();
@@ -98,6 +102,7 @@ fn a_reset_takes_objects_and_volumes_back() {
     for _ in 0..2 {
         println!("{}", cluster.stead("reset seeded --wait").ok());
         cluster.kubectl("exec db-2 -- true").ok();
+        assert_eq!(sets::of_pods(cluster, "db", "status.podIP"), addresses);
         assert_eq!((files(cluster, "db-0"), volumes()), (written.clone(), before.clone()));
     }
     cluster.kubectl("get configmap later").fails();

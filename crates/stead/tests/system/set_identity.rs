@@ -77,6 +77,52 @@ fn x13_address_and_shared_volume_follow_a_pod_to_another_node() {
 }
 
 #[test]
+fn a_restore_gives_back_the_addresses_that_are_free() {
+    let cluster = &cluster("old-addresses", 2);
+    let mut set = manifest(cluster, "db", &[]);
+    set["spec"]["podManagementPolicy"] = json!("Parallel");
+    cluster.kubectl("create service clusterip db --tcp=80").ok();
+    roll_out(cluster, &set);
+    let addresses = || {
+        complete(cluster, "db");
+        of_pods(cluster, "db", "status.podIP")
+    };
+    let reserve = |ip: &str, pod: &str| {
+        let pod = stead_api::Key::new("pods", "default", pod);
+        cluster.apply(&stead_kinds::statefulset::addresses::restored(&pod, ip.parse().unwrap()).to_string());
+    };
+    let old = addresses();
+    let ips = Vec::from_iter(old.split(' '));
+    let service = cluster.value("service db", "{.spec.clusterIP}");
+    crate::set_volumes::reaches(cluster, "SetBackup", "then", json!({"statefulSet": "db"}), "Ready");
+    let forge = r#"patch setbackup then --subresource status --type merge -p '{"status": {"addresses": []}}'"#;
+    assert!(cluster.kubectl(forge).fails().contains("only the cluster's controllers"));
+
+    // Two ordinals swap their addresses, and the third gets a new one.
+    cluster.sh("kubectl scale sts db --replicas 0 && kubectl wait pods --all --for delete").ok();
+    reserve(ips[0], "db-1");
+    reserve(ips[1], "db-0");
+    cluster.kubectl("scale sts db --replicas 3").ok();
+    let later = addresses();
+    assert!(later.starts_with(&format!("{} {} ", ips[1], ips[0])), "{later}");
+    let said = cluster.stead("restore sts/db -n default --backup then --yes").ok();
+    assert_eq!(addresses(), old);
+    let undo = said.split_whitespace().find(|word| word.starts_with("undo-")).unwrap();
+    cluster.stead(&format!("restore sts/db -n default --backup {undo} --yes")).ok();
+    assert_eq!(addresses(), later);
+    cluster.kubectl("create rolebinding tenant --clusterrole cluster-admin --user tenant").ok();
+    let forge = "annotate volumesnapshots --all --overwrite stead.local/pod-addresses=x --as tenant";
+    assert!(cluster.kubectl(forge).fails().contains("permission to create ipaddresses"));
+
+    cluster.sh("kubectl delete sts/db service/db && kubectl delete pvc --all").ok();
+    reserve(ips[2], "stranger-0");
+    cluster.stead("restore sts/db -n default --backup then --yes").says("db-2 does not get its old address");
+    let now = addresses();
+    assert!(now.starts_with(&format!("{} {} ", ips[0], ips[1])) && now != old, "{now}");
+    assert_eq!(cluster.value("service db", "{.spec.clusterIP}"), service);
+}
+
+#[test]
 fn x19_workloads_start_after_their_dependencies() {
     let cluster = cluster("depends", 1);
     cluster.apply(&manifest(&cluster, "app", &[("depends-on", "deployment/api=Available")]).to_string());

@@ -27,6 +27,7 @@ use stead_transfer::saved::{Saved, is_whole, node_of, overlay, volume_key};
 
 use super::Catalog;
 use super::entry::{Entry, Holder};
+use crate::commands::restore::addresses;
 use crate::complain;
 
 pub struct Assembly<'a> {
@@ -273,6 +274,13 @@ impl<'a> Assembly<'a> {
             ));
             return;
         };
+        if let Some(saved) = &entry.saved {
+            self.contents.manifest.addresses.extend(addresses::saved_for(
+                &saved.objects,
+                &saved.manifest,
+                &key_of(name),
+            ));
+        }
         let mut history = self.claims[name].history.clone();
         if !is_store {
             history = history.with(Restore { to: point.time, at: stead_io::clock::now(), left: None });

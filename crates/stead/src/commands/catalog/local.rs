@@ -1,14 +1,16 @@
 //! What the running cluster adds to the catalogue: the points on its own disks, and what it knows of the others.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
 use anyhow::{Context, Result};
 use stead_api::{Key, KindName};
 use stead_client::Client;
 use stead_control::facts::backup::{HOOKS_ONLY, MANAGED_BY, RETAINED_ID};
-use stead_control::names::{REPOSITORY, SET_BACKUP, SNAPSHOT, SNAPSHOT_CONTENT};
+use stead_control::names::{POD, REPOSITORY, SET_BACKUP, SNAPSHOT, SNAPSHOT_CONTENT};
 use stead_control::{configuration, retained_backup};
 use stead_json::{Value, json};
+use stead_kinds::statefulset::addresses::POD_ADDRESSES;
 use stead_kinds::stead::repository::RepositoryStatus;
 use stead_kinds::stead::set_backup::{
     BackupSpec, BackupStatus, CopiedClaim, DeletionPolicy, RetainedRecord, SetBackup,
@@ -121,6 +123,10 @@ impl Catalog {
         let spec = Some(json!({"accessModes": ["ReadWriteOnce"]}));
         let copied = CopiedClaim { claim: point.scope.name.clone(), size, spec, ..CopiedClaim::default() };
         saved.add_claim(&key.namespace, &BackupStatus::default(), &copied);
+        let addresses = objects[key]["metadata"]["annotations"][POD_ADDRESSES].as_str().unwrap_or_default();
+        for (pod, ip) in serde_json::from_str::<BTreeMap<String, Ipv4Addr>>(addresses).unwrap_or_default() {
+            saved.manifest.addresses.insert(Key::new(POD, &key.namespace, &pod), ip);
+        }
         // A snapshot tells nothing of its application, and alone brings a deleted claim back only if that is named.
         if let Some(live) = self.live.get(&claim) {
             let created = if live.existed_at(point.time) { live.created } else { None };
@@ -138,6 +144,7 @@ impl Catalog {
             group.held.extend(point.held);
             group.claims.extend(point.claims);
             all.of_claims.insert(claim, snapshot);
+            known.manifest.addresses.extend(saved.manifest.addresses);
             known.objects.extend(saved.objects);
             known.manifest.volumes.extend(saved.manifest.volumes);
         } else {

@@ -18,14 +18,18 @@ use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::DIRECTORY_ERROR;
 use stead_kinds::persistentvolume::disks;
 use stead_kinds::persistentvolume::identity::{ADOPT, Identity, RECORD, Record, State};
+use stead_kinds::statefulset::options::ADDRESS;
 use stead_planner::claims::key_of;
+use stead_planner::selection::uses_claim;
 use stead_recovery::step::VolumeRestore;
 use stead_transfer::protocol::{Fetch, Order};
 use stead_transfer_io::session::Session;
 
 use crate::commands::backup;
 use crate::commands::backup::repository::during;
-use crate::commands::catalog::{Catalog, notes};
+use crate::commands::catalog::entry::Entry;
+use crate::commands::catalog::{Catalog, local, notes};
+use crate::commands::restore::addresses;
 use crate::commands::restore::claim_data::ClaimData;
 use crate::commands::restore::in_place::InPlace;
 use crate::complain;
@@ -42,6 +46,7 @@ pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Res
     let mut along = InPlace::prepare(client, &asked.along.iter().map(|claim| (claim.clone(), entry)).collect())?;
     along.command = Some(format!("stead recover{}", stead_client::profile::place(data_dir)));
     let left = client.object(&Key::new(VOLUME, "", name))?.as_ref().and_then(notes::token_of);
+    keep_address(client, entry, &key_of(&asked.claim))?;
     // The pod cannot start before it has the lost volume, so it never sees claims of two moments.
     let take_along = || {
         notes::add_to_claim(client, &key_of(&asked.claim), Some(backup.time), left.clone())?;
@@ -81,6 +86,17 @@ pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Res
     // This also opens the copy on a node that the volume has once left.
     let annotations = json!({ADOPT: onto, DIRECTORY_ERROR: null});
     client.patch_object(&Key::new(VOLUME, "", name), &json!({"metadata": {"annotations": annotations}}))
+}
+
+/// The other replicas have lived on, so they know this one by its last address. The backup's counts once that is gone.
+fn keep_address(client: Client, entry: &Entry, claim: &Key) -> Result<()> {
+    let mut users = local::read(client, &claim.namespace, &[POD])?;
+    users.retain(|_, pod| uses_claim(pod, &claim.name));
+    let saved = entry.saved.as_ref().map(|saved| addresses::saved_for(&saved.objects, &saved.manifest, claim));
+    let mut wanted = saved.unwrap_or_default();
+    wanted.retain(|key, _| users.get(key).is_none_or(|pod| pod["metadata"]["annotations"][ADDRESS].is_null()));
+    wanted.extend(addresses::of_replicas(&users));
+    addresses::reserve(client, wanted, &users)
 }
 
 /// A pod that ran when its directory was deleted would keep that one.

@@ -10,18 +10,19 @@ use anyhow::{Context, Result, bail, ensure};
 use stead_api::{Key, LabelSelector};
 use stead_cli::flags::Restore;
 use stead_client::{Client, profile};
-use stead_control::names::{CLAIM, DEPLOYMENT, NAMESPACE, SECRET, SET_BACKUP, STATEFUL_SET};
+use stead_control::names::{CLAIM, DEPLOYMENT, NAMESPACE, SECRET, SERVICE, SET_BACKUP, STATEFUL_SET};
 use stead_json::{Value, json};
+use stead_kinds::statefulset::addresses::Addresses;
 use stead_planner::application::references;
 use stead_planner::claims::{key_of, name_of, part_of};
-use stead_planner::selection::{self, fresh};
+use stead_planner::selection::{self, Objects, fresh};
 use stead_planner::target::Target;
 
 use super::directories::Directories;
 use super::in_place::InPlace;
 use super::owner_status::{self, OwnerStatus};
 use super::part::Part;
-use super::{MANAGER, arguments};
+use super::{MANAGER, addresses, arguments, creation};
 use crate::commands::backups;
 use crate::commands::catalog::assembly::Assembly;
 use crate::commands::catalog::entry::{Entry, Holder};
@@ -117,6 +118,7 @@ impl<'a> Work<'a> {
         let mut work = Work { assembly, existing, in_place, statuses, missing: Vec::new(), steps: Vec::new(), remarks };
         work.compare_objects(client)?;
         work.list_steps();
+        work.remarks.extend(addresses::plan(client, work.old_addresses(), &work.in_place.pods()?)?.refusals);
         if work.assembly.plan.sources.is_empty() && (work.missing.is_empty() || !work.assembly.claims.is_empty()) {
             let Query { target, before, backup, .. } = &catalog.query;
             let named = backup.as_ref().map(|name| format!(" {name}")).unwrap_or_default();
@@ -151,6 +153,9 @@ impl<'a> Work<'a> {
                         self.remarks.push(format!("{name} names {kind}/{}, which no backup has: create it", used.name));
                     }
                 }
+                if key.kind == SERVICE && !creation::is_cluster_ip_free(client, &old)? {
+                    self.remarks.push(format!("{name} does not get its old address: it is not free"));
+                }
                 self.missing.push(key);
                 continue;
             };
@@ -167,6 +172,12 @@ impl<'a> Work<'a> {
             }
         }
         Ok(())
+    }
+
+    fn old_addresses(&self) -> Addresses {
+        let Assembly { contents, plan, .. } = &self.assembly;
+        let of_claim = |claim: &String| addresses::saved_for(&contents.objects, &contents.manifest, &key_of(claim));
+        plan.sources.keys().flat_map(of_claim).collect()
     }
 
     /// The claims that the target has or had, and that get no data.
@@ -231,6 +242,10 @@ impl<'a> Work<'a> {
         directories.delete_leftovers()?;
         self.adopt_retained(client, namespace)?;
         self.in_place.replace_files()?;
+        if !self.existing.is_empty() {
+            addresses::reserve(client, self.old_addresses(), &Objects::new())
+                .context("the pods wait until this command is run again")?;
+        }
         for status in &self.statuses {
             status.write(client).context("the pods wait until this command is run again")?;
         }

@@ -1,13 +1,14 @@
 //! Creates a restored object that has no data of its own.
 
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use stead_api::Key;
+use stead_api::{IpNet, Key};
 use stead_backup_format::archive::Contents;
 use stead_client::Client;
 use stead_control::facts::list;
-use stead_control::names::{CUSTOM_RESOURCE, SERVICE};
+use stead_control::names::{CUSTOM_RESOURCE, IP_ADDRESS, SERVICE, SERVICE_CIDR};
 use stead_json::Value;
 use stead_kinds::defaulting::put;
 use stead_planner::selection::is_built_in;
@@ -41,6 +42,31 @@ pub fn create(client: Client, backup: &Contents, key: &Key, mut new: Value) -> R
         }
         created => Ok(created?.then_some(CREATED)),
     }
+}
+
+/// Gives a new Service its old cluster IPs. Returns `false` if the server would refuse those.
+pub fn keep_cluster_ip(client: Client, old: &Value, new: &mut Value) -> Result<bool> {
+    let is_free = is_cluster_ip_free(client, old)?;
+    if is_free {
+        for field in ["clusterIP", "clusterIPs"] {
+            put(&mut new["spec"], field, old["spec"].get(field).cloned());
+        }
+    }
+    Ok(is_free)
+}
+
+pub fn is_cluster_ip_free(client: Client, old: &Value) -> Result<bool> {
+    for ip in list(&old["spec"]["clusterIPs"]).iter().filter_map(|ip| ip.as_str()?.parse::<IpAddr>().ok()) {
+        let mut ranges = client.objects_in(SERVICE_CIDR, "")?;
+        ranges.retain(|range| range["metadata"]["deletionTimestamp"].is_null());
+        let ranges = ranges.iter().flat_map(|range| list(&range["spec"]["cidrs"]));
+        let mut ranges = ranges.filter_map(|range| range.as_str()?.parse::<IpNet>().ok());
+        let is_in_range = ranges.any(|range| range.network() < ip && ip < range.broadcast());
+        if !is_in_range || client.object(&Key::new(IP_ADDRESS, "", &ip.to_string()))?.is_some() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Returns whether the object was missing. It keeps its field managers.

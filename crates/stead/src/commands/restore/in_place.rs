@@ -13,6 +13,7 @@ use stead_client::Client;
 use stead_control::names::{POD, SNAPSHOT};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, RESTORE_COMMAND, RESTORING};
+use stead_kinds::statefulset::addresses::{POD_ADDRESSES, of_replica};
 use stead_planner::claims::{key_of, name_of};
 use stead_planner::point::UNDO;
 use stead_planner::selection::{Objects, uses_claim};
@@ -106,8 +107,8 @@ impl<'a> InPlace<'a> {
         let require_unmoved = || self.claims.iter().try_for_each(|(receiver, _)| receiver.require_unmoved(self.client));
         let prepare = || {
             require_unmoved()?;
-            self.stop_pods()?;
-            self.keep_files()?;
+            let stopped = self.stop_pods()?;
+            self.keep_files(&stopped)?;
             require_unmoved()
         };
         if let Err(error) = prepare() {
@@ -143,7 +144,7 @@ impl<'a> InPlace<'a> {
         Ok(())
     }
 
-    fn stop_pods(&self) -> Result<()> {
+    fn stop_pods(&self) -> Result<Objects> {
         self.mark(Some(self.undo.as_deref().unwrap_or_default()))?;
         let pods = self.pods()?;
         for key in pods.keys().rev() {
@@ -158,8 +159,9 @@ impl<'a> InPlace<'a> {
                     std::thread::sleep(POLL_EVERY);
                 }
             }
-            Ok(())
-        })
+            anyhow::Ok(())
+        })?;
+        Ok(pods)
     }
 
     /// A volume whose directory is missing has no files to keep.
@@ -170,7 +172,7 @@ impl<'a> InPlace<'a> {
         })
     }
 
-    fn keep_files(&self) -> Result<()> {
+    fn keep_files(&self, stopped: &Objects) -> Result<()> {
         for (key, claim) in self.snapshots() {
             let mut snapshot = json!({"apiVersion": stead_control::snapshot::API_VERSION, "kind": "VolumeSnapshot",
                 "metadata": {"namespace": &*key.namespace, "name": &*key.name, "labels": {UNDO: self.undo}},
@@ -178,6 +180,10 @@ impl<'a> InPlace<'a> {
             if let Some(status) = self.owner_statuses.get(&name_of(claim)) {
                 snapshot["metadata"]["annotations"][OWNER_STATUS] = json!(status.to_string());
             }
+            let users =
+                stopped.iter().filter(|(key, pod)| key.namespace == claim.namespace && uses_claim(pod, &claim.name));
+            let addresses = BTreeMap::from_iter(users.filter_map(|(key, pod)| Some((&*key.name, of_replica(pod)?))));
+            snapshot["metadata"]["annotations"][POD_ADDRESSES] = json!(serde_json::to_string(&addresses)?);
             self.client.create_object(SNAPSHOT, &snapshot, MANAGER).context("keep today's files")?;
         }
         progress::during("keeping today's files", |_| {

@@ -12,8 +12,8 @@ use stead_api::Key;
 use stead_control::facts::backup::MANAGED_BY;
 use stead_control::facts::cluster;
 use stead_control::names::{
-    CSI_NODE, DIRECTORY_PROVISIONER, LEASE, NAMESPACE, NODE, NODE_LEASES, POD, REPOSITORY, SNAPSHOT_CONTENT, VOLUME,
-    VOLUME_MOVE,
+    CSI_NODE, DIRECTORY_PROVISIONER, IP_ADDRESS, LEASE, NAMESPACE, NODE, NODE_LEASES, POD, REPOSITORY,
+    SNAPSHOT_CONTENT, VOLUME, VOLUME_MOVE,
 };
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
@@ -74,6 +74,8 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
     // A reset leaves the same cluster in its place.
     let renewal = changes.restart_at.is_none().then(Renewal::new).transpose()?;
     let mut has_repositories = false;
+    let restarts_pods = changes.restart_at.is_some() || changes.is_new_machine;
+    let mut with_addresses = Objects::new();
     let fresh = file.with_extension("new");
     let mut out = BufWriter::new(File::options().write(true).create_new(true).mode(0o600).open(&fresh)?);
     for (number, line) in lines()?.enumerate() {
@@ -85,9 +87,15 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
         }
         let object = (number > 0).then(|| exported::object_of(&line)).transpose()?;
         has_repositories |= object.as_ref().is_some_and(|(key, _)| key.kind == REPOSITORY);
+        if let Some((key, Some(json))) = &object
+            && restarts_pods
+            && [POD, IP_ADDRESS].contains(&key.kind)
+        {
+            with_addresses.insert(key.clone(), serde_json::from_slice(json)?);
+        }
         let is_concerned = |kind: &str| {
             [NAMESPACE, VOLUME, VOLUME_MOVE].contains(&kind)
-                || kind == POD && (changes.restart_at.is_some() || changes.is_new_machine)
+                || kind == POD && restarts_pods
                 || !lost.is_empty() && [SNAPSHOT_CONTENT, POD, NODE, CSI_NODE, LEASE].contains(&kind)
         };
         let Some((key, Some(json))) = object.filter(|(key, _)| is_concerned(key.kind)) else {
@@ -116,6 +124,9 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
             }
             writeln!(out, "{}{value}}}", &line[..line.len() - json.len() - 1])?;
         }
+    }
+    for (key, address) in super::addresses::for_store(&with_addresses, &file.with_file_name(""))? {
+        exported::write_object(&mut out, &key, &address.to_bytes())?;
     }
     out.into_inner()?.sync_all()?;
     if has_repositories && renewal.is_some() && !changes.takes_over {

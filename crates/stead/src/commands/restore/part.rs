@@ -13,8 +13,9 @@ use stead_backup_format::manifest;
 use stead_backup_format::static_volumes::StaticVolumes;
 use stead_cli::flags::Restore;
 use stead_client::Client;
-use stead_control::names::{CLAIM, CONFIG_MAP, EVENT, NAMESPACE, SECRET, SERVICE_ACCOUNT};
+use stead_control::names::{CLAIM, CONFIG_MAP, EVENT, NAMESPACE, SECRET, SERVICE, SERVICE_ACCOUNT, STATEFUL_SET};
 use stead_json::{Value, json};
+use stead_kinds::statefulset::addresses::Addresses;
 use stead_planner::claims::{claims_in, key_of};
 use stead_planner::definitions;
 use stead_planner::selection::{self, Objects, Selection, fresh, is_copy};
@@ -24,7 +25,7 @@ use super::claims::{self, Source};
 use super::creation::CREATED;
 use super::directories::Directories;
 use super::owners::Owners;
-use super::{MANAGER, accounts, creation, renaming, snapshots};
+use super::{MANAGER, accounts, addresses, creation, renaming, snapshots};
 use crate::commands::backup::repository;
 use crate::commands::catalog::{Catalog, Query};
 use crate::commands::volume::copies;
@@ -202,6 +203,8 @@ impl<'a> Part<'a> {
         let is_claim = |kind: &str, _: &Value| kind == CLAIM;
         let mut failed = self.for_each(is_claim, |key, claim| self.check_claim(directories, key, claim).map(|()| None));
         if failed == 0 {
+            // A set that exists starts a pod as soon as that has its claims.
+            addresses::reserve(self.client, self.old_addresses(backup)?, &Objects::new())?;
             failed = self.for_each(is_claim, create);
         }
         ensure!(
@@ -219,6 +222,17 @@ impl<'a> Part<'a> {
         self.name_the_rest(backup, namespace);
         ensure!(refused == 0, "{refused} objects could not be created");
         Ok(())
+    }
+
+    /// Those of the pods whose set or claims are missing. A copy gets none.
+    fn old_addresses(&self, backup: &Contents) -> Result<Addresses> {
+        let mut wanted = Addresses::new();
+        for key in self.objects.keys().filter(|key| [CLAIM, STATEFUL_SET].contains(&key.kind)) {
+            if backup.renamed_from.is_none() && self.client.object(key)?.is_none() {
+                wanted.extend(addresses::saved_for(&backup.objects, &backup.manifest, key));
+            }
+        }
+        Ok(wanted)
     }
 
     /// A disk that has outlived its cluster may have later writes than the backup.
@@ -294,7 +308,10 @@ impl<'a> Part<'a> {
             return Ok(format!("is left out: {why}"));
         }
         let mut new = owners.fresh(key, object)?;
-        let notes = if is_renamed { renaming::set_apart(key.kind, &mut new) } else { Vec::new() };
+        let mut notes = if is_renamed { renaming::set_apart(key.kind, &mut new) } else { Vec::new() };
+        if key.kind == SERVICE && !is_renamed && !creation::keep_cluster_ip(self.client, object, &mut new)? {
+            notes.push("with another address: its old one is not free");
+        }
         let text = if key.kind == CLAIM {
             let source = self.source(key)?;
             if source != Source::Itself {
