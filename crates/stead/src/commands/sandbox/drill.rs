@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -49,10 +49,11 @@ impl std::error::Error for Fault {}
 
 pub fn main() -> Result<()> {
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
-    let channel = Arc::new(Channel::new(std::io::stdin().as_fd().try_clone_to_owned()?.into())?);
+    let channel = Channel::new(std::io::stdin().as_fd().try_clone_to_owned()?.into())?;
     let (data_dir, order): (PathBuf, Drill) = channel.frame()?.message()?;
     // The server may have died before the signal was set.
     channel.require_peer()?;
+    let channel = Arc::new(Mutex::new(channel));
     let mut drilled = Drilled::untried(String::new());
     let outcome = attempt(&data_dir, &order, &channel, &mut drilled);
     let result = match &outcome {
@@ -60,15 +61,19 @@ pub fn main() -> Result<()> {
         Err(error) => (error.is::<Fault>() || Kind::of(error) == Kind::Damaged).then_some(DrillPhase::Failed),
     };
     drilled.report = Report { result, error: outcome.err().map(|error| format!("{error:#}")) };
-    channel.answer(Ok(drilled))
+    locked(&channel).answer(Ok(drilled))
 }
 
-fn attempt(data_dir: &Path, order: &Drill, channel: &Arc<Channel>, drilled: &mut Drilled) -> Result<()> {
+fn locked(channel: &Mutex<Channel>) -> MutexGuard<'_, Channel> {
+    channel.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn attempt(data_dir: &Path, order: &Drill, channel: &Arc<Mutex<Channel>>, drilled: &mut Drilled) -> Result<()> {
     let begun = Instant::now();
     let target = application::of_backup(&order.spec, &order.namespace).context("it names no application")?;
     let name = format!("{OF_DRILL}{:08x}", stead_io::random::number()? as u32);
     let server = Arc::clone(channel);
-    let on_end = move |why: &str| drop(server.answer(Ok(Drilled::untried(why.into()))));
+    let on_end = move |why: &str| drop(locked(&server).answer(Ok(Drilled::untried(why.into()))));
     let mut sandbox = Sandbox::reserve(data_dir, &name, &target, on_end)?;
     let mut rules = Rules { objects: Objects::new(), ordinal: order.spec.ordinal };
     for (kind, rule) in &order.rules {
@@ -82,7 +87,7 @@ fn attempt(data_dir: &Path, order: &Drill, channel: &Arc<Channel>, drilled: &mut
     ensure!(!trial.is_over(), "the backup was not read after {} s", order.check.timeout());
     trial.await_pods()?;
     drilled.restore_seconds = Some(trial.seconds());
-    channel.meter().start(1);
+    locked(channel).meter().start(1);
     trial.check()
 }
 
