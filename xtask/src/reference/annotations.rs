@@ -262,6 +262,16 @@ const PLACES: &[Place] = &[
         ],
     },
     Place {
+        heading: "On a CustomResourceDefinition",
+        annotations: &[Annotation {
+            name: "sandbox-operator",
+            values: "`NAMESPACE/DEPLOYMENT`",
+            default: "none",
+            effect: "Lets this operator run in the sandboxes and drills of its resources.",
+            page: "sandboxes.md#operators",
+        }],
+    },
+    Place {
         heading: "On a SetBackup",
         annotations: &[
             Annotation {
