@@ -142,13 +142,16 @@ fn waiting(image: &str, retry: &Retry, now: Timestamp) -> Waiting {
 }
 
 /// The credentials for the image's repository in the pod's pull secrets.
-pub fn credentials(pod: &Pod, image: &str, snapshot: &Snapshot) -> Option<Credentials> {
+fn credentials(pod: &Pod, image: &str, snapshot: &Snapshot) -> Option<Credentials> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-    let repository = repository(image)?;
     let references = pod.spec.as_ref()?.image_pull_secrets.iter().flatten();
     let objects = references.filter_map(|r| snapshot.find("secrets", namespace, &r.name));
     let secrets: Vec<_> = objects.map(|object| object.view::<Secret>()).collect();
-    let logins = keyring::logins(secrets.iter().map(AsRef::as_ref), &repository);
+    credentials_in(secrets.iter().map(AsRef::as_ref), image)
+}
+
+pub fn credentials_in<'a>(secrets: impl Iterator<Item = &'a Secret>, image: &str) -> Option<Credentials> {
+    let logins = keyring::logins(secrets, &repository(image)?);
     (!logins.is_empty()).then_some(Credentials { logins })
 }
 

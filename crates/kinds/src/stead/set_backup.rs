@@ -50,8 +50,9 @@ pub struct SetBackup {
     transform = rule("has(self.statefulSet) != has(self.application)", "name either a statefulSet or an application"),
     transform = rule("has(self.application) == has(oldSelf.application)", "application is immutable"),
     transform = rule(
-        "!has(self.application) || (has(self.repository) || !has(self.schedule)) && !has(self.ordinal)",
-        "an application has no ordinal, and its schedule needs a repository",
+        "!has(self.application) || (has(self.repository) || !has(self.schedule)) && !has(self.ordinal) \
+         && !has(self.whenNamespaceDeleted) && !has(self.retainedFrom)",
+        "an application has no ordinal, and needs a repository for a schedule or to outlive its namespace",
     ),
 ))]
 pub struct BackupSpec {

@@ -21,6 +21,7 @@ fn ordinary_users_run_pods_side_by_side() {
     let url = traffic_flows(&owner);
     deleted_services_free_their_ports(&owner);
     others_stay_out(&machine, &owner, &url);
+    copies_run_in_sandboxes(&owner);
     data_outlasts_all(&owner, &url);
     owner.stead("delete").ok();
     assert!(!owner.data().exists());
@@ -84,6 +85,18 @@ fn others_stay_out(machine: &SharedMachine, owner: &Cluster, url: &str) {
     let inside = "curl -s 192.0.2.1:8000 && ! curl -sm 2 10.0.2.2:8000 && ! curl -sm 2 127.0.0.1:8000";
     other.sh(&format!("TMPDIR=$PWD stead run -- stead run -- stead ssh '{inside}'")).says("outside");
     other.sh("! ls | grep stead-run").ok();
+}
+
+fn copies_run_in_sandboxes(owner: &Cluster) {
+    owner.stead("sandbox create copy sts/db").ok();
+    owner.eventually("kubectl --context sandbox-copy exec db-0 -- grep first /data/row");
+    owner.kubectl("--context sandbox-copy exec db-0 -- timeout 3 wget -qO- 192.0.2.1:8000").fails();
+    owner.stead("sandbox delete copy").ok();
+    owner.stead("backup sts/db").ok();
+    let said = owner.stead("drill sts/db 2>&1").says("has started");
+    assert!(!said.contains("no sandbox"), "{said}");
+    owner.sh("kubectl delete setbackups --all && ! ls data/sandbox/*").ok();
+    owner.eventually("! ls data/nodes/*/volumes | grep snapcontent");
 }
 
 fn data_outlasts_all(owner: &Cluster, url: &str) {

@@ -5,13 +5,14 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use stead_api::Key;
 use stead_backup_format::manifest::{self, Volume};
 use stead_backup_restic::Member;
 use stead_control::facts::list;
 use stead_control::names::{SECRET, SERVICE_ACCOUNT};
 use stead_host::rootless::sealed;
 use stead_host::workspace;
-use stead_json::json;
+use stead_json::Value;
 use stead_kinds::persistentvolume::disks;
 use stead_planner::claims::pod_spec;
 use stead_planner::selection::Objects;
@@ -132,21 +133,18 @@ pub fn fetch_images(sandbox: &Sandbox, all: &Objects) -> Result<Vec<String>> {
     // In the cluster's store, an image also serves the next drill.
     let store = stead_serve::node::image_store(if config.is_some() { parent } else { &sandbox.dir })?;
     let registries = config.map(|config| config.registries()).unwrap_or_default();
-    let secrets = all.iter().filter(|(key, _)| key.kind == SECRET).map(|(_, secret)| (SECRET.into(), secret.clone()));
-    let secrets = stead_backup_format::inventory::snapshot_of(&Vec::from_iter(secrets))?;
     let mut tried = BTreeSet::new();
     let mut remarks = Vec::new();
     for (key, workload) in objects::with_pods(all).filter(|(_, workload)| workload["spec"]["replicas"] != 0) {
         let spec = pod_spec(workload);
-        let account = stead_api::Key::new(
-            SERVICE_ACCOUNT,
-            &key.namespace,
-            spec["serviceAccountName"].as_str().unwrap_or("default"),
-        );
+        let account =
+            Key::new(SERVICE_ACCOUNT, &key.namespace, spec["serviceAccountName"].as_str().unwrap_or("default"));
         let logins = spec.get("imagePullSecrets").or_else(|| all.get(&account)?.get("imagePullSecrets"));
-        let pod = stead_json::from_value(
-            json!({"metadata": {"namespace": &*key.namespace}, "spec": {"imagePullSecrets": logins}}),
-        )?;
+        let secret = |login: &Value| {
+            let saved = all.get(&Key::new(SECRET, &key.namespace, login["name"].as_str()?))?;
+            stead_json::from_value(saved.clone()).ok()
+        };
+        let secrets = Vec::from_iter(logins.into_iter().flat_map(list).filter_map(secret));
         for container in list(&spec["initContainers"]).iter().chain(list(&spec["containers"])) {
             let image = container["image"].as_str().unwrap_or_default();
             let is_there = || store.find(image).is_ok_and(|found| found.is_some());
@@ -155,7 +153,7 @@ pub fn fetch_images(sandbox: &Sandbox, all: &Objects) -> Result<Vec<String>> {
             }
             let mut why = String::new();
             if container["imagePullPolicy"] != "Never" {
-                let credentials = stead_node::image::credentials(&pod, image, &secrets);
+                let credentials = stead_node::image::credentials_in(secrets.iter(), image);
                 let pulled = during(&format!("pulling {image}"), |bar| {
                     stead_host::pull_image(&store, image, credentials.as_ref(), &registries, &|done, all| {
                         bar.set(done, all)

@@ -91,7 +91,9 @@ pub fn record_application(view: &View, backup: &Object, state: &mut SetBackup) -
     let namespace = &*backup.key.namespace;
     let target = application::of_backup(&state.spec, namespace);
     let target = target.ok_or_else(|| format!("application has to be such as deploy/wiki or ns/{namespace}"))?;
-    super::repository::of(view.snapshot, backup)?;
+    if state.spec.repository.is_some() {
+        super::repository::of(view.snapshot, backup)?;
+    }
     let objects = application::in_namespace(view.snapshot, namespace, view.snapshot.kinds());
     let mut volumes = Vec::new();
     let mut left_out = Vec::new();
