@@ -266,6 +266,10 @@ impl<'a> Assembly<'a> {
 
     fn add_data(&mut self, name: &str, Source { point, .. }: Source<'a>) {
         let entry = self.catalog.entry_of(point);
+        if let Some(saved) = &entry.saved {
+            let of_users = addresses::saved_for(&saved.objects, &saved.manifest, &key_of(name));
+            self.contents.manifest.addresses.extend(of_users);
+        }
         let is_store = self.is_store();
         let Some(claim) = self.contents.objects.get_mut(&key_of(name)) else {
             let application = self.claims[name].application.arguments();
@@ -274,13 +278,6 @@ impl<'a> Assembly<'a> {
             ));
             return;
         };
-        if let Some(saved) = &entry.saved {
-            self.contents.manifest.addresses.extend(addresses::saved_for(
-                &saved.objects,
-                &saved.manifest,
-                &key_of(name),
-            ));
-        }
         let mut history = self.claims[name].history.clone();
         if !is_store {
             history = history.with(Restore { to: point.time, at: stead_io::clock::now(), left: None });
