@@ -40,8 +40,8 @@ fn a_replica_is_a_copy_of_the_leader_only_if_no_follower_is_ready() {
         "spec": {"replicas": 3, "podManagementPolicy": "Parallel", "volumeClaimTemplates": [template]}});
     for (follower, source) in [("ready", "data-web-0"), ("running", "data-web-1")] {
         let plan = plan(&world(&format!(
-            "sts web {set}\npvc data-web-0\npvc data-web-1\npod web-0 owner=sts/web label=app:web {follower}\n\
-             pod web-1 owner=sts/web label=app:web ready label=role:primary"
+            "sts web {set}\npvc data-web-0\npvc data-web-1\npod web-0 owner=web {follower}\n\
+             pod web-1 owner=web ready label=role:primary"
         )));
         assert_eq!(created(&plan, "PersistentVolumeClaim")[0]["spec"]["dataSource"]["name"], source);
         assert_eq!(format!("{plan:?}").contains("ClonedFromLeader"), source == "data-web-1");
