@@ -7,6 +7,7 @@ use stead_api::{LabelSelector, Object};
 use stead_control::facts::list;
 use stead_control::names::{INGRESS, NAMESPACE, NETWORK_POLICY, POD};
 use stead_json::{Value, json};
+use stead_kinds::networkpolicy::separation::Separation;
 
 use crate::path::{Target, port_number};
 use crate::{Advice, Cluster, addresses, advice, joined, labels, network, selection, text};
@@ -137,6 +138,18 @@ fn includes(cluster: &Cluster, peer: &Value, home: &str, namespace: &str) -> boo
 pub fn between(cluster: &Cluster, client: &Object, target: &Target) -> Option<String> {
     if client.key == target.pod.key || client.field("spec.hostNetwork") == Some("true") {
         return None;
+    }
+    for home in [&client.key.namespace, &target.pod.key.namespace] {
+        let refuses =
+            |policy: &Object| Separation::of(policy).is_some_and(|one| one.refuses(&client.key, &target.pod.key));
+        if cluster.observer.may_list(NETWORK_POLICY, home)
+            && let Some(policy) = cluster.snapshot.list(NETWORK_POLICY, home).find(|policy| refuses(policy))
+        {
+            return Some(format!(
+                "the NetworkPolicy {} keeps a restored copy apart from its original",
+                policy.key.name
+            ));
+        }
     }
     let refusal = |own: &Object, direction: Direction, other: &Object| {
         let isolation = Isolation::of(cluster, own, direction)?;

@@ -64,5 +64,8 @@ pub fn budget(cluster: &Cluster, budget: &Object, _: &Value) -> Option<Advice> {
 }
 
 pub fn policy(cluster: &Cluster, policy: &Object, value: &Value) -> Option<Advice> {
+    if stead_kinds::networkpolicy::separation::Separation::of(policy).is_some() {
+        return None;
+    }
     selects_nothing(cluster, policy, &crate::policies::selector(&value["spec"]["podSelector"]))
 }

@@ -1,5 +1,7 @@
 //! NetworkPolicy.
 
+pub mod separation;
+
 use std::net::IpAddr;
 
 use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};

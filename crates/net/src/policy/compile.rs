@@ -11,15 +11,17 @@ use k8s_openapi::api::networking::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector as TypedSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use stead_api::{IpFamily, IpNet, LabelSelector, Object, TextMap, address_number};
+use stead_kinds::networkpolicy::separation::{Party, Separation};
 use stead_kinds::pod::containers::main_and_sidecars;
 
-use super::rules::{Allowance, Allowed, GroupId, Member, Peer, PortRange};
+use super::rules::{Allowance, Allowed, Direction, GroupId, Member, Peer, PortRange};
 use crate::proxy::Protocol;
 
 /// What policies see of a pod that has an address of its own.
 pub struct Pod {
     pub ip: IpAddr,
     pub namespace: Arc<str>,
+    pub name: Arc<str>,
     pub labels: TextMap,
     /// `None` for the DNS server, which is no pod.
     pub node: Option<String>,
@@ -46,6 +48,7 @@ impl Pod {
         Some(Pod {
             ip: starting.or_else(|| crate::catalog::pod_ip(status?, family))?,
             namespace: Arc::clone(&object.key.namespace),
+            name: Arc::clone(&object.key.name),
             labels: object.meta.labels.clone(),
             node: spec.node_name.clone(),
             ports: main_and_sidecars(spec).flat_map(|c| c.ports.iter().flatten()).filter_map(named).collect(),
@@ -65,6 +68,8 @@ pub struct Group {
     pods: LabelSelector,
     within: Option<(IpAddr, IpAddr)>,
     port: Option<(String, Protocol)>,
+    only: Option<Party>,
+    except: Option<Party>,
 }
 
 #[derive(Clone)]
@@ -79,7 +84,14 @@ impl Group {
         pods: LabelSelector::EVERYTHING,
         within: None,
         port: None,
+        only: None,
+        except: None,
     };
+
+    fn of_party(party: &Party, except: Option<&Party>) -> Group {
+        let namespaces = Namespaces::Own(party.namespace.as_str().into());
+        Group { namespaces, only: Some(party.clone()), except: except.cloned(), ..Group::EVERYBODY }
+    }
 
     fn id(&self) -> GroupId {
         let namespaces = match &self.namespaces {
@@ -92,6 +104,11 @@ impl Group {
         }
         if let Some((name, protocol)) = &self.port {
             text += &format!(":{name}/{}", protocol.as_str());
+        }
+        for (sign, party) in [('&', &self.only), ('-', &self.except)] {
+            if let Some(party) = party {
+                text += &format!("{sign}({party})");
+            }
         }
         GroupId { text: text.into(), of_ports: self.port.is_some() }
     }
@@ -114,6 +131,10 @@ impl Group {
         if !is_there || !is_within || !self.pods.matches(&pod.labels) {
             return None;
         }
+        let is_in = |party: &Party| pod.node.is_some() && party.has(&pod.namespace, &pod.name);
+        if !self.only.as_ref().is_none_or(is_in) || self.except.as_ref().is_some_and(is_in) {
+            return None;
+        }
         let port = match &self.port {
             Some((name, protocol)) => Some((*protocol, pod.port(name, *protocol)?)),
             None => None,
@@ -129,6 +150,15 @@ pub struct Policy {
     ingress: Option<Ingress>,
     egress: Option<Allowed>,
     pub groups: BTreeMap<GroupId, Group>,
+    pub refusals: Vec<Refusal>,
+}
+
+/// What a separation refuses to some pods, which may be in another namespace than the policy.
+#[derive(Clone)]
+pub struct Refusal {
+    pub pods: Group,
+    pub direction: Direction,
+    pub peers: GroupId,
 }
 
 #[derive(Default)]
@@ -170,7 +200,8 @@ impl Policy {
             }
             Arc::new(allowed)
         });
-        Policy { selects: selector(spec.pod_selector.as_ref()), ingress, egress, groups: builder.groups }
+        let refusals = Separation::of(object).map(|separation| builder.refusals(&separation)).unwrap_or_default();
+        Policy { refusals, selects: selector(spec.pod_selector.as_ref()), ingress, egress, groups: builder.groups }
     }
 
     pub fn selects(&self, pod: &Pod) -> bool {
@@ -210,6 +241,22 @@ enum Side {
 }
 
 impl PolicyBuilder {
+    /// Both ends refuse, because only its own machine knows the address of a pod before that runs.
+    fn refusals(&mut self, Separation { copy, originals }: &Separation) -> Vec<Refusal> {
+        let mut refusals = Vec::new();
+        let own = Group::of_party(copy, None);
+        for original in originals {
+            let members = Group::of_party(original, Some(copy));
+            let neighbours = Group::of_party(&Party::new(&original.namespace, None), Some(copy));
+            for (from, to) in [(&own, &neighbours), (&members, &own)] {
+                self.groups.extend([from, to].map(|group| (group.id(), group.clone())));
+                refusals.push(Refusal { pods: from.clone(), direction: Direction::Egress, peers: to.id() });
+                refusals.push(Refusal { pods: to.clone(), direction: Direction::Ingress, peers: from.id() });
+            }
+        }
+        refusals
+    }
+
     fn ingress(&mut self, from: &[NetworkPolicyPeer], ports: &[NetworkPolicyPort], into: &mut Ingress) {
         let ports = read_ports(ports);
         for side in self.sides(from) {

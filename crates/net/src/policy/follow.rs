@@ -12,8 +12,8 @@ use imbl::{OrdMap, OrdSet};
 use stead_api::{IpFamily, Key, KindName, Revision, TextMap};
 use stead_store::{Expired, Head};
 
-use super::compile::{Group, Pod, Policy};
-use super::rules::{Allowance, Allowed, GroupId, Member, PolicyRules};
+use super::compile::{Group, Pod, Policy, Refusal};
+use super::rules::{Allowance, Allowed, Direction, GroupId, Member, Peer, PolicyRules};
 use crate::proxy::Protocol;
 
 const POLICIES: KindName = "networkpolicies.networking.k8s.io";
@@ -34,6 +34,8 @@ pub struct Policies {
     dns_ip: IpAddr,
     seen: Option<Revision>,
     policies: BTreeMap<Key, Policy>,
+    /// Those of all policies, by the namespace of their pods.
+    refusals: BTreeMap<Arc<str>, Vec<Refusal>>,
     /// By the namespace of their pods, if that is a single one.
     groups: BTreeMap<Option<Arc<str>>, BTreeMap<GroupId, Group>>,
     /// Under which address each pod is in the rules. Empty without policies.
@@ -62,6 +64,7 @@ impl Policies {
             dns_ip,
             seen: None,
             policies: BTreeMap::new(),
+            refusals: BTreeMap::new(),
             groups: BTreeMap::new(),
             addresses: BTreeMap::new(),
             holders: BTreeSet::new(),
@@ -102,6 +105,7 @@ impl Policies {
     fn read_whole(&mut self, head: &Head) -> bool {
         let before = std::mem::take(&mut self.rules);
         self.policies.clear();
+        self.refusals.clear();
         self.groups.clear();
         self.addresses.clear();
         self.holders.clear();
@@ -112,10 +116,20 @@ impl Policies {
 
     fn update(&mut self, head: &Head, changes: Changes) -> bool {
         let is_first = self.policies.is_empty();
+        let mut separated = BTreeSet::new();
         for key in &changes.policies {
-            match head.snapshot.get(key) {
-                Some(policy) => drop(self.policies.insert(key.clone(), Policy::read(self.family, policy))),
-                None => drop(self.policies.remove(key)),
+            let old = match head.snapshot.get(key) {
+                Some(policy) => self.policies.insert(key.clone(), Policy::read(self.family, policy)),
+                None => self.policies.remove(key),
+            };
+            let refusals = old.iter().chain(self.policies.get(key)).flat_map(|policy| &policy.refusals);
+            separated.extend(refusals.filter_map(|refusal| refusal.pods.namespace().cloned()));
+        }
+        if !separated.is_empty() {
+            self.refusals.clear();
+            for refusal in self.policies.values().flat_map(|policy| &policy.refusals) {
+                let Some(namespace) = refusal.pods.namespace() else { continue };
+                self.refusals.entry(Arc::clone(namespace)).or_default().push(refusal.clone());
             }
         }
         if self.policies.is_empty() {
@@ -127,8 +141,13 @@ impl Policies {
         }
         let mut differs = !changes.policies.is_empty() && self.regroup(head);
         let mut pods = changes.pods;
-        let touched: BTreeSet<&Arc<str>> =
-            changes.policies.iter().map(|policy| &policy.namespace).chain(&changes.namespaces).collect();
+        let touched: BTreeSet<&Arc<str>> = changes
+            .policies
+            .iter()
+            .map(|policy| &policy.namespace)
+            .chain(&changes.namespaces)
+            .chain(&separated)
+            .collect();
         let places = if is_first { vec![""] } else { touched.iter().map(|name| &***name).collect() };
         for place in places {
             pods.extend(head.snapshot.list(PODS, place).map(|pod| pod.key.clone()));
@@ -244,6 +263,13 @@ impl Policies {
                 egress.get_or_insert_default().extend(more.iter().cloned());
             }
         }
+        for Refusal { pods, direction, peers } in self.refusals.get(&pod.namespace).into_iter().flatten() {
+            if is_here && pods.member(pod, &TextMap::default()).is_some() {
+                let allowed = if *direction == Direction::Ingress { &mut ingress } else { &mut egress };
+                let allowed = allowed.get_or_insert_with(|| [Allowance { peer: Peer::Anyone, port: None }].into());
+                allowed.insert(Allowance { peer: Peer::Never(peers.clone()), port: None });
+            }
+        }
         (ingress.map(Arc::new), egress.map(Arc::new))
     }
 
@@ -252,6 +278,7 @@ impl Policies {
         (IpFamily::of(self.dns_ip) == self.family).then(|| Pod {
             ip: self.dns_ip,
             namespace: DNS_NAMESPACE.into(),
+            name: "".into(),
             labels: [DNS_LABEL].into_iter().collect(),
             node: None,
             ports: DNS_PORTS.map(port).into(),

@@ -40,6 +40,8 @@ pub struct Allowance {
 /// The other end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Peer {
+    /// Refuses these pods, whatever else is allowed. It sorts first, and so does its rule.
+    Never(GroupId),
     Anyone,
     /// From the first to the last address.
     Range(IpAddr, IpAddr),
@@ -106,6 +108,7 @@ impl fmt::Display for PolicyRules {
 impl fmt::Display for Allowance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.peer {
+            Peer::Never(id) => write!(f, "!{}", id.text)?,
             Peer::Anyone => write!(f, "*")?,
             Peer::Range(first, last) => write!(f, "{first}-{last}")?,
             Peer::Group(id) => write!(f, "{}", id.text)?,

@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 
 use expect_test::{Expect, expect};
 use stead_json::{Value, json};
+use stead_kinds::networkpolicy::separation::{Party, Separation};
 
 use super::*;
 use crate::fixture::Cluster;
@@ -295,4 +296,31 @@ fn following_changes_gives_the_same_rules_as_reading_the_whole_snapshot() {
         assert_eq!(differs, &before != followed.rules(), "step {i} says whether it changed something");
     }
     assert!(!followed.follow(cluster.head()));
+}
+
+#[test]
+fn a_separation_refuses_at_both_ends_and_opens_nothing() {
+    let mut cluster = cluster();
+    policy(&mut cluster, "a", json!({"podSelector": {"matchLabels": {"app": "db"}}, "egress": [{}]}));
+    let mut policies = policies();
+    policies.follow(cluster.head());
+    let before = policies.rules().clone();
+    let separation =
+        Separation { copy: Party::new("other", None), originals: [Party::new("default", Some("db"))].into() };
+    cluster.put(POLICIES, "other", &separation.key().name, separation.object());
+    policies.follow(cluster.head());
+    expect![[r#"
+        10.244.0.2 from !other/{}&(other)
+        10.244.0.3 from !other/{}&(other) *
+        10.244.0.4 from !default/{}&(default/db)-(other) *
+        10.244.0.2 to !other/{}&(other) *
+        10.244.0.4 to !default/{}&(default)-(other) *
+        default/{}&(default)-(other) = 10.244.0.2 10.244.0.3
+        default/{}&(default/db)-(other) = 10.244.0.2
+        other/{}&(other) = 10.244.0.4
+    "#]]
+    .assert_eq(&policies.rules().to_string());
+    cluster.delete(POLICIES, "other", &separation.key().name);
+    policies.follow(cluster.head());
+    assert_eq!(*policies.rules(), before);
 }

@@ -210,13 +210,14 @@ fn element(member: &Member) -> SetElement {
     }
 }
 
-/// Lets a packet go on, to the chain of the other pod.
+/// Lets a packet go on, to the chain of the other pod, or refuses it for [`Peer::Never`].
 fn admit(base: &Base, rule: Rule, direction: Direction, allowance: &Allowance, sets: &BTreeMap<GroupId, u64>) -> Rule {
     let field = match direction {
         Direction::Ingress => base.layout.source,
         Direction::Egress => base.layout.destination,
     };
     let rule = match &allowance.peer {
+        Peer::Never(id) => return (base.layout.prohibit)(rule.match_in_set(field, &set(sets[id]))),
         Peer::Anyone => rule,
         Peer::Range(first, last) => rule.between(field, *first, *last),
         Peer::Group(id) if id.of_ports => {
