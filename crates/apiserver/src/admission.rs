@@ -12,6 +12,7 @@ pub(crate) mod webhook;
 
 mod backup;
 mod certificates;
+mod copies;
 mod ingress;
 mod joined_node;
 mod limits;
@@ -77,7 +78,8 @@ const CHECKS: &[(&str, &[Check])] = &[
     ("persistentvolumeclaims", &[limits::claim]),
     ("setbackups.stead.local", &[backup::schedules, backup::series]),
     ("backuprepositories.stead.local", &[backup::schedules]),
-    ("setrestores.stead.local", &[backup::source_namespace]),
+    ("setrestores.stead.local", &[backup::source_namespace, copies::warn]),
+    ("networkpolicies.networking.k8s.io", &[copies::rights_to_separate]),
     ("nodes", &[volume::cordon]),
     ("namespaces", &[podsecurity::namespace]),
     ("deployments.apps", &[podsecurity::template, dependencies::check]),

@@ -116,6 +116,10 @@ impl Saved {
         if let Some(name) = status.set_spec()["serviceName"].as_str().filter(|_| status.service.is_object()) {
             add(SERVICE, name, json!({"apiVersion": "v1", "kind": "Service", "spec": status.service}));
         }
+        if let Some(separation) = status.separation(namespace) {
+            let key = separation.key();
+            add(key.kind, &key.name, separation.object());
+        }
         for account in status.companions.iter().filter(|one| one["kind"] == "ServiceAccount") {
             add(SERVICE_ACCOUNT, account["metadata"]["name"].as_str().unwrap_or_default(), account.clone());
         }

@@ -16,6 +16,7 @@ use super::schema::{immutable, rule};
 use super::writing::encode;
 use super::{KeepRules, Phase};
 use crate::names::POD;
+use crate::networkpolicy::separation::Separation;
 use crate::statefulset::addresses::Addresses;
 
 /// Snapshots of all volumes of an application at one moment, taken between its hooks.
@@ -152,7 +153,7 @@ pub struct BackupStatus {
     /// The Secrets and ConfigMaps that the pods name, each with its copy or the reason why it has none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub configuration: Vec<ConfigurationEntry>,
-    /// Its ServiceAccount, and the labels, annotations and field managers of the other objects.
+    /// Its ServiceAccount, the NetworkPolicy of a copy, and the labels, annotations and field managers of the other objects.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(test, schemars(with = "Vec<serde_json::Value>"))]
     pub companions: Vec<Value>,
@@ -234,6 +235,11 @@ impl BackupStatus {
     /// The ordinals of the replicas. A backup of an earlier release names them only with their volumes.
     pub fn replicas(&self) -> BTreeSet<i64> {
         self.volumes.iter().filter_map(|volume| volume.ordinal).chain(self.ordinals.iter().copied()).collect()
+    }
+
+    /// What kept the set apart from its original, if it was a copy.
+    pub fn separation(&self, namespace: &str) -> Option<Separation> {
+        Separation::of_value(namespace, self.companions.iter().find(|one| one["kind"] == "NetworkPolicy")?)
     }
 
     pub fn addresses_in(&self, namespace: &str) -> Addresses {

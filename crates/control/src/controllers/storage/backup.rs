@@ -9,11 +9,13 @@
 //! snapshots. An object that does not decode is left alone, and its condition Ready says why.
 
 mod addresses;
+mod apart;
 mod companions;
 pub mod configuration;
 mod contents;
 pub mod drill;
 mod hooks_only;
+mod renaming;
 pub mod repository;
 pub mod restore;
 pub mod retained;

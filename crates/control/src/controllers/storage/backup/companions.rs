@@ -25,7 +25,7 @@ pub fn record(view: &View, backup: &Object, state: &mut SetBackup) {
     for entry in state.status.configuration.iter().filter(|entry| entry.copy.is_some()) {
         named.push((kind_of(entry), &entry.name));
     }
-    let mut companions = Vec::new();
+    let mut companions = Vec::from_iter(super::apart::record(view, &backup.key.namespace, &state.spec.stateful_set));
     let mut bytes = 0;
     for object in named.into_iter().filter_map(|(kind, name)| view.get(kind, &backup.key.namespace, name)) {
         let companion = outline(object);

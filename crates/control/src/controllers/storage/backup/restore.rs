@@ -3,10 +3,10 @@
 //! Guarantees: nothing that exists is changed, and no claim of the original is written to unless the spec says so.
 //! A set under a new name gets labels of its own, so that the Services of the original
 //! do not send clients to it. The set and its claims outlive the SetRestore. A restore that ends before its set exists
-//! deletes its claims.
+//! deletes its claims. A copy is kept apart from its original before it has a pod (`apart.rs`).
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use stead_api::{Key, LabelSelector, Object};
+use stead_api::{Key, Object};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
@@ -19,7 +19,8 @@ use stead_planner::history::{History, RESTORED, Restore};
 use stead_store::Event;
 
 use super::contents::mounted_claims;
-use super::{addresses, configuration, on_refusal, restore_into, show, stored};
+use super::renaming::rename;
+use super::{addresses, apart, configuration, on_refusal, restore_into, show, stored};
 use crate::controllers::storage::volume::directory;
 use crate::controllers::storage::volume::search::promised;
 use crate::facts::backup::{home_of, is_in_drill};
@@ -27,7 +28,6 @@ use crate::facts::names::{
     CLAIM, CONFIG_MAP, REPOSITORY, SECRET, SERVICE, SET_BACKUP, SET_RESTORE, STATEFUL_SET, VOLUME,
 };
 use crate::facts::{self, finalizers, matching};
-use crate::index::links::Link;
 use crate::plan::{Controller, Plan, Settles, View, Watch};
 
 /// On the set and its claims: the uid of the SetRestore.
@@ -106,7 +106,10 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         return plan;
     }
     let (next, message) = match own_set {
-        Some(set) => progress(view, restore, &asked, &status.claims, &set.view()),
+        Some(set) => {
+            apart::hand_over(view, restore, set, &status.claims, &mut plan);
+            progress(view, restore, &asked, &status.claims, &set.view())
+        }
         None if has_begun => (Phase::Failed, Some("the StatefulSet was deleted".into())),
         None => match create(view, restore, &asked) {
             Ok(_) if !is_guarded => {
@@ -157,6 +160,9 @@ fn progress(
             lines.extend(addresses::lacking(view, restore, &backup.status));
         }
     }
+    if ready < wanted {
+        lines.extend(apart::hint(view, restore));
+    }
     (if ready >= wanted { Phase::Ready } else { Phase::Restoring }, (!lines.is_empty()).then(|| lines.join("; ")))
 }
 
@@ -172,7 +178,7 @@ fn clean_up(view: &View, restore: &Object, claims: &[String], plan: &mut Plan) {
     let namespace = &restore.key.namespace;
     let claims = claims.iter().filter_map(|name| view.get(CLAIM, namespace, name));
     let unused = claims.filter(|claim| view.index.scheduling.storage.users_of(&claim.key).next().is_none());
-    let made = unused.chain(view.get(SERVICE, namespace, &restore.key.name));
+    let made = unused.chain(view.get(SERVICE, namespace, &restore.key.name)).chain(apart::made_by(view, restore));
     made.filter(|one| is_made_by(one, restore) && !one.meta.is_deleting()).for_each(|one| plan.delete(one));
 }
 
@@ -182,7 +188,7 @@ fn is_in_old_place(view: &View, restore: &Object, asked: &RestoreSpec, backup: &
         && asked.from_namespace.as_deref().unwrap_or(home_of(view.snapshot, namespace)) == namespace
 }
 
-fn is_made_by(object: &Object, restore: &Object) -> bool {
+pub(super) fn is_made_by(object: &Object, restore: &Object) -> bool {
     object.meta.annotation(RESTORED_BY) == Some(&restore.meta.uid)
 }
 
@@ -214,6 +220,7 @@ fn create(view: &View, restore: &Object, asked: &RestoreSpec) -> Result<(Plan, V
         (spec["replicas"], spec["ordinals"]) = (json!(1), json!({"start": ordinal}));
     }
     let is_in_old_place = is_in_old_place(view, restore, asked, &backup);
+    apart::prepare(view, restore, asked, &backup, &mut spec, &mut plan)?;
     let mut claims = claims_of_templates(name, &spec, saved)?;
     claims.extend(named_claims(view, restore, asked, &backup, &mut spec)?);
     let labels = &spec["selector"]["matchLabels"];
@@ -382,24 +389,4 @@ fn is_missing(view: &View, restore: &Object, claim: &Restored) -> Result<bool, S
             None => Ok(true),
         },
     }
-}
-
-/// Gives every label that the selector or a Service of the original looks at the new name as its value.
-fn rename(view: &View, namespace: &str, name: &str, spec: &mut Value) -> Result<(), String> {
-    let old = spec["template"]["metadata"]["labels"].clone();
-    let selector = LabelSelector::from_value(spec.get("selector")).map_err(|error| error.0)?;
-    let mut keys: Vec<String> = selector.requirements().iter().map(|one| one.key().to_owned()).collect();
-    for (key, value) in old.as_object().into_iter().flatten() {
-        let link = Link::Selects(namespace.into(), key.to_string(), value.as_str().unwrap_or_default().to_owned());
-        keys.extend(view.index.links.with(&link).next().map(|_| key.to_string()));
-    }
-    if let Some(key) = keys.iter().find(|key| old[key.as_str()] == name) {
-        return Err(format!("the original pods have the label {key}={name}: choose another name"));
-    }
-    (spec["selector"], spec["serviceName"]) = (json!({}), json!(name));
-    for key in &keys {
-        spec["selector"]["matchLabels"][key.as_str()] = json!(name);
-        spec["template"]["metadata"]["labels"][key.as_str()] = json!(name);
-    }
-    Ok(())
 }

@@ -103,3 +103,17 @@ fn an_upload_waits_for_an_unreadable_repository() {
     assert_eq!(status["phase"], "Uploading");
     assert!(status["message"].to_string().contains("cannot be read"), "{status}");
 }
+
+#[test]
+fn a_copy_in_the_network_of_its_machine_waits_for_its_owner() {
+    let mut world = World::of("sts db");
+    let mut set = world.view().get(STATEFUL_SET, "default", "db").unwrap().value();
+    set["spec"]["template"]["spec"]["hostNetwork"] = json!(true);
+    add(&mut world, SET_BACKUP, "b", json!({"statefulSet": "db"}), json!({"phase": "Ready", "statefulSet": set}));
+    let key = add(&mut world, SET_RESTORE, "copy", json!({"backup": "b"}), json!({}));
+    let status = only_status(&mut world, &restore::CONTROLLER, &key);
+    assert!(status["message"].to_string().contains("stead sandbox create NAME sts/db -n default"), "{status}");
+    add(&mut world, SET_RESTORE, "copy", json!({"backup": "b", "reachOriginal": true}), status);
+    let actions = (restore::CONTROLLER.reconcile)(&world.view(), &key).actions;
+    assert!(matches!(actions[..], [Action::Update { .. }]), "{actions:?}");
+}

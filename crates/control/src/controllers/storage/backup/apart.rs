@@ -1,0 +1,121 @@
+//! Keeps the set of a SetRestore apart from its original, whose members' names and addresses are on its volumes.
+//!
+//! A copy gets a [`Separation`], and beside its original a ServiceAccount without roles. Both stay as long as the set
+//! or one of its restored claims. A drill has its own confinement.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use stead_api::{KindName, Object};
+use stead_json::{Value, json};
+use stead_kinds::defaulting::put;
+use stead_kinds::networkpolicy::separation::{Party, Separation};
+use stead_kinds::stead::set_backup::SetBackup;
+use stead_kinds::stead::set_restore::RestoreSpec;
+
+use super::restore::{RESTORED_BY, is_made_by};
+use crate::facts::backup::is_in_drill;
+use crate::facts::names::{CLAIM, NETWORK_POLICY, SERVICE_ACCOUNT};
+use crate::plan::{Note, Plan, View};
+
+/// What a backup of a copy keeps, because its data is as dangerous to the original as the copy's.
+pub fn record(view: &View, namespace: &str, set: &str) -> Option<Value> {
+    let all = view.list(NETWORK_POLICY, namespace).filter_map(|policy| Separation::of(policy));
+    let own = all.filter(|one| one.copy.set.as_ref().is_none_or(|copy| copy == set));
+    let originals = BTreeSet::from_iter(own.flat_map(|one| one.originals));
+    (!set.is_empty() && !originals.is_empty())
+        .then(|| Separation { copy: Party::new(namespace, Some(set)), originals }.object())
+}
+
+/// Creates what has to exist before the set with this spec.
+pub fn prepare(
+    view: &View,
+    restore: &Object,
+    asked: &RestoreSpec,
+    backup: &SetBackup,
+    spec: &mut Value,
+    plan: &mut Plan,
+) -> Result<(), String> {
+    if asked.reach_original == Some(true) || is_in_drill(view.snapshot, restore) {
+        return Ok(());
+    }
+    let namespace = &*restore.key.namespace;
+    let copy = Party::new(namespace, Some(&restore.key.name));
+    let source = Party::new(asked.from_namespace.as_deref().unwrap_or(namespace), Some(&backup.spec.stateful_set));
+    let mut originals = backup.status.separation(namespace).map(|earlier| earlier.originals).unwrap_or_default();
+    if source != copy {
+        let pod = &mut spec["template"]["spec"];
+        if pod["hostNetwork"] == true {
+            return Err(format!(
+                "pods with hostNetwork cannot be kept apart from the original: run `{}`, or set spec.reachOriginal",
+                source.sandbox_command()
+            ));
+        }
+        plan.note(Note::normal(&restore.key, "KeptApart", source.warning()));
+        if source.namespace == namespace {
+            create(view, restore, SERVICE_ACCOUNT, own_account(view, restore, backup, pod), plan)?;
+        }
+        originals.insert(source);
+    }
+    if originals.is_empty() {
+        return Ok(());
+    }
+    create(view, restore, NETWORK_POLICY, Separation { copy, originals }.object(), plan)
+}
+
+/// Gives the pods an account that pulls the same images as the original's, and returns it.
+fn own_account(view: &View, restore: &Object, backup: &SetBackup, pod: &mut Value) -> Value {
+    let namespace = &*restore.key.namespace;
+    let live = view.get(SERVICE_ACCOUNT, namespace, pod["serviceAccountName"].as_str().unwrap_or("default"));
+    let saved = backup.status.companions.iter().find(|one| one["kind"] == "ServiceAccount");
+    let old = live.map(|account| account.value()).or(saved.cloned()).unwrap_or_default();
+    let name = Separation::name_for(&restore.key.name);
+    let mut account =
+        json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": name, "namespace": namespace}});
+    for field in ["imagePullSecrets", "automountServiceAccountToken"] {
+        put(&mut account, field, old.get(field).cloned());
+    }
+    pod["serviceAccountName"] = json!(name);
+    put(pod, "serviceAccount", None);
+    account
+}
+
+/// Replaces what an earlier copy of this name has left.
+fn create(view: &View, restore: &Object, kind: KindName, mut new: Value, plan: &mut Plan) -> Result<(), String> {
+    match view.get(kind, &restore.key.namespace, &Separation::name_for(&restore.key.name)) {
+        Some(known) if is_made_by(known, restore) => return Ok(()),
+        Some(known) if known.meta.annotation(RESTORED_BY).is_some() || Separation::of(known).is_some() => {
+            plan.delete(known)
+        }
+        Some(known) => return Err(format!("{kind} \"{}\" already exists: choose another name", known.key.name)),
+        None => {}
+    }
+    new["metadata"]["annotations"][RESTORED_BY] = json!(restore.meta.uid);
+    plan.create(kind, new);
+    Ok(())
+}
+
+pub fn made_by<'a>(view: &View<'a>, restore: &Object) -> Vec<&'a Arc<Object>> {
+    let name = Separation::name_for(&restore.key.name);
+    let found = [NETWORK_POLICY, SERVICE_ACCOUNT].map(|kind| view.get(kind, &restore.key.namespace, &name));
+    found.into_iter().flatten().filter(|one| is_made_by(one, restore)).collect()
+}
+
+/// Makes the set and its claims the owners. The pods of a deleted set run on for a while, but not beyond their claims.
+pub fn hand_over(view: &View, restore: &Object, set: &Object, claims: &[String], plan: &mut Plan) {
+    let reference = |version: &str, kind: &str, owner: &Object| json!({"apiVersion": version, "kind": kind, "name": &*owner.key.name, "uid": owner.meta.uid});
+    for object in made_by(view, restore).into_iter().filter(|one| one.meta.owner_references.is_empty()) {
+        let claims = claims.iter().filter_map(|name| view.get(CLAIM, &restore.key.namespace, name));
+        let owners = claims.map(|claim| reference("v1", "PersistentVolumeClaim", claim));
+        let mut value = object.value();
+        value["metadata"]["ownerReferences"] = owners.chain([reference("apps/v1", "StatefulSet", set)]).collect();
+        plan.update(object.key.kind, value);
+    }
+}
+
+/// Why the pods of a copy may never be ready.
+pub fn hint(view: &View, restore: &Object) -> Option<String> {
+    let separation = made_by(view, restore).into_iter().find_map(|one| Separation::of(one))?;
+    let command = separation.originals.first()?.sandbox_command();
+    Some(format!("a copy is kept from the original's peers and roles; if it needs them, run `{command}`"))
+}
