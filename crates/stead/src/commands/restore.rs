@@ -6,6 +6,7 @@
 
 pub mod accounts;
 pub mod addresses;
+mod apart;
 mod application;
 pub mod arguments;
 pub mod claim_data;

@@ -69,6 +69,55 @@ fn x09_a_set_is_backed_up_between_its_hooks_and_restored() {
 }
 
 #[test]
+fn a_copy_is_kept_apart_from_its_original() {
+    let cluster = &cluster("apart", 1);
+    let mut set = manifest(cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(2);
+    set["spec"]["template"]["spec"]["volumes"] = json!([{"name": "log", "emptyDir": {}}]);
+    roll_out(cluster, &set);
+    cluster.apply(
+        "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: open}\nspec: {ingress: [{}], egress: [{}]}",
+    );
+    cluster.kubectl("create rolebinding db --clusterrole edit --serviceaccount default:default").ok();
+    reaches(cluster, "SetBackup", "b", json!({"statefulSet": "db"}), "Ready");
+    cluster.stead("backup --volumes all.tar").ok();
+    let restore = object("SetRestore", "copy", json!({"backup": "b"}));
+    cluster
+        .sh(&format!("echo '{restore}' | kubectl create -f - 2>&1"))
+        .says("stead sandbox create NAME sts/db -n default");
+    cluster
+        .stead("restore all.tar -n default --into-namespace other 2>&1")
+        .says("stead sandbox create NAME ns/default");
+    reaches(cluster, "SetRestore", "open", json!({"backup": "b", "reachOriginal": true}), "Ready");
+    cluster.wait("setrestore/copy", "condition=Ready");
+    cluster.kubectl("-n other rollout status sts/db").ok();
+    let fetch = |from: &str, to: &str| {
+        let address = cluster.value(&format!("pod {to}"), "{.status.podIP}");
+        cluster.kubectl(&format!("exec {from} -- wget -qO- {address}/owners"))
+    };
+    for copy in ["copy-0", "-n other db-0"] {
+        fetch(copy, &copy.replace('0', "1")).says("db-1");
+        fetch(copy, "db-1").fails();
+        fetch("db-1", copy).fails();
+    }
+    fetch("open-0", "db-0").says("db-0");
+    fetch("open-0", "copy-0").says("copy-0");
+    let account = cluster.value("pod copy-0", "{.spec.serviceAccountName}");
+    cluster.kubectl(&format!("label pod db-0 a=b --as system:serviceaccount:default:{account}")).fails();
+    let widen = "annotate networkpolicy open stead.local/apart-from=other --as system:serviceaccount:default:default";
+    assert!(cluster.kubectl(widen).fails().contains("create networkpolicies in namespace"));
+
+    // The separation goes with the copy's data, and comes back with it.
+    reaches(cluster, "SetBackup", "of-copy", json!({"statefulSet": "copy"}), "Ready");
+    cluster.sh("kubectl delete sts copy && kubectl wait pods -l app=copy --for delete").ok();
+    cluster.sh("kubectl get networkpolicy copy-apart && kubectl delete pvc -l app=copy").ok();
+    cluster.eventually("! kubectl get networkpolicies,serviceaccounts | grep copy-apart");
+    cluster.stead("restore sts/copy -n default --yes").ok();
+    complete(cluster, "copy");
+    fetch("copy-0", "db-1").fails();
+}
+
+#[test]
 fn x03_x08_x15_replicas_get_their_data_from_others() {
     let cluster = cluster("set-lost", 3);
     let mut set = manifest(&cluster, "db", &HOOKS);

@@ -25,7 +25,7 @@ use super::claims::{self, Source};
 use super::creation::CREATED;
 use super::directories::Directories;
 use super::owners::Owners;
-use super::{MANAGER, accounts, addresses, creation, renaming, snapshots};
+use super::{MANAGER, accounts, addresses, apart, creation, renaming, snapshots};
 use crate::commands::backup::repository;
 use crate::commands::catalog::{Catalog, Query};
 use crate::commands::volume::copies;
@@ -48,6 +48,7 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
     if namespace != original {
         let new = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
         client.check_object(NAMESPACE, &new, MANAGER).context("--into-namespace")?;
+        apart::announce(client, original, namespace)?;
     }
     let renamed = |backup: &Contents| renaming::renamed(backup, original, namespace);
     let select = |backup: &Contents| Part::select(client, backup, namespace, &labels);
@@ -193,7 +194,12 @@ impl<'a> Part<'a> {
         });
         let owners = Owners::new(self.client, backup);
         let create = |key: &Key, object: &Value| self.create_one(backup, directories, &owners, key, object).map(Some);
-        let lacking: usize = FIRST.iter().map(|first| self.for_each(|kind, _| kind == *first, create)).sum();
+        let mut lacking: usize = FIRST.iter().map(|first| self.for_each(|kind, _| kind == *first, create)).sum();
+        if backup.renamed_from.is_some() {
+            apart::separate(self.client, backup, &self.objects, namespace)?;
+        } else {
+            lacking += self.for_each(apart::is_separation, create);
+        }
         // An operator would generate another password for the old data.
         ensure!(
             lacking == 0,
@@ -212,7 +218,9 @@ impl<'a> Part<'a> {
             "{failed} claims cannot get their data, so no workload was created; remove the cause and run this again"
         );
         let depths = owners.depths();
-        let is_other = |kind: &str, object: &Value| !FIRST.contains(&kind) && kind != CLAIM && !is_copy(kind, object);
+        let is_other = |kind: &str, object: &Value| {
+            !FIRST.contains(&kind) && kind != CLAIM && !is_copy(kind, object) && !apart::is_separation(kind, object)
+        };
         let mut others: Vec<_> = self.objects.iter().filter(|(key, object)| is_other(key.kind, object)).collect();
         others.sort_by_key(|(key, _)| depths[key]);
         refused += report(others, create);

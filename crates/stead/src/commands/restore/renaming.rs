@@ -1,13 +1,16 @@
 //! `--into-namespace`: makes a backup look as if its namespace had had another name.
 //!
 //! Guarantee: no object of a built-in kind gets anything that the original may still use: its volumes, ports,
-//! addresses, host names, or its place in a repository.
+//! addresses, host names, or its place in a repository. No Service leads to the original.
+
+use std::collections::BTreeSet;
 
 use stead_api::Key;
 use stead_backup_format::archive::Contents;
 use stead_control::facts::list;
 use stead_control::names::{
-    CLAIM, CRON_JOB, DIRECTORY_PROVISIONER, INGRESS, NAMESPACE, SERVICE, SET_BACKUP, SNAPSHOT_CONTENT, VOLUME,
+    CLAIM, CRON_JOB, DIRECTORY_PROVISIONER, ENDPOINT_SLICE, ENDPOINTS, INGRESS, NAMESPACE, POD, SERVICE, SET_BACKUP,
+    SNAPSHOT_CONTENT, VOLUME,
 };
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
@@ -32,6 +35,7 @@ pub fn renamed(backup: &Contents, from: &str, to: &str) -> Contents {
             reference["namespace"] = json!(to);
         }
     };
+    let addresses = addresses_in(backup, from);
     for (mut key, mut object) in std::mem::take(&mut copy.objects) {
         match key.kind {
             NAMESPACE if *key.name == *from => {
@@ -47,6 +51,10 @@ pub fn renamed(backup: &Contents, from: &str, to: &str) -> Contents {
         if *key.namespace == *from {
             key = Key::new(key.kind, to, &key.name);
             rename(&mut object["metadata"]);
+            if key.kind == SERVICE {
+                redirect_alias(&mut object["spec"], from, to);
+            }
+            drop_endpoints(key.kind, &mut object, from, &addresses);
         }
         copy.objects.insert(key, object);
     }
@@ -61,6 +69,55 @@ pub fn renamed(backup: &Contents, from: &str, to: &str) -> Contents {
         }
     }
     copy
+}
+
+/// Those of a namespace's pods and Services.
+fn addresses_in<'a>(backup: &'a Contents, namespace: &str) -> BTreeSet<&'a str> {
+    let mut addresses = BTreeSet::new();
+    for (key, object) in backup.objects.iter().filter(|(key, _)| *key.namespace == *namespace) {
+        if [POD, SERVICE].contains(&key.kind) {
+            let shown =
+                list(&object["status"]["podIPs"]).iter().chain(list(&object["status"]["loadBalancer"]["ingress"]));
+            let given = list(&object["spec"]["clusterIPs"]).iter().chain(list(&object["spec"]["externalIPs"]));
+            addresses.extend(shown.map(|one| &one["ip"]).chain(given).filter_map(Value::as_str));
+        }
+    }
+    addresses
+}
+
+/// An ExternalName for a Service of the original becomes one for its copy.
+fn redirect_alias(spec: &mut Value, from: &str, to: &str) {
+    let Some(name) = spec["externalName"].as_str() else { return };
+    let mut labels = Vec::from_iter(name.split('.'));
+    if let Some(index) = labels.windows(2).rposition(|pair| pair == [from, "svc"]) {
+        labels[index] = to;
+        spec["externalName"] = json!(labels.join("."));
+    }
+}
+
+/// A program such as Patroni writes the endpoints of its Service itself, so the backup has those of the original.
+fn drop_endpoints(kind: &str, object: &mut Value, original: &str, addresses: &BTreeSet<&str>) {
+    let is_of_original = |endpoint: &Value| {
+        let mut ips = list(&endpoint["addresses"]).iter().chain([&endpoint["ip"]]).filter_map(Value::as_str);
+        endpoint["targetRef"]["namespace"] == original || ips.any(|ip| addresses.contains(ip))
+    };
+    if kind == ENDPOINT_SLICE {
+        remove_items(object, "endpoints", is_of_original);
+    } else if kind == ENDPOINTS {
+        let fields = ["addresses", "notReadyAddresses"];
+        for subset in items(object, "subsets") {
+            for field in fields {
+                remove_items(subset, field, is_of_original);
+            }
+        }
+        remove_items(object, "subsets", |subset| fields.iter().all(|field| list(&subset[*field]).is_empty()));
+    }
+}
+
+fn remove_items(value: &mut Value, field: &str, is_unwanted: impl Fn(&Value) -> bool) {
+    if let Some(items) = value.get_mut(field).and_then(Value::as_array_mut) {
+        items.retain(|item| !is_unwanted(item));
+    }
 }
 
 /// Why a copy must not have this object.
@@ -135,6 +192,26 @@ fn remove(value: &mut Value, fields: &[&str]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_service_of_a_copy_leads_to_the_original() {
+        let outside = json!({"addresses": [{"ip": "192.0.2.1"}]});
+        let objects = [
+            (POD, json!({"status": {"podIPs": [{"ip": "10.244.0.5"}]}})),
+            (SERVICE, json!({"spec": {"externalName": "shop.shop.svc.cluster.local"}})),
+            (ENDPOINTS, json!({"subsets": [{"addresses": [{"ip": "10.244.0.5"}]}, outside]})),
+            (
+                ENDPOINT_SLICE,
+                json!({"endpoints": [{"addresses": ["10.244.0.5"]}, {"targetRef": {"namespace": "shop"}}]}),
+            ),
+        ];
+        let objects = objects.map(|(kind, object)| (Key::new(kind, "shop", "db"), object)).into();
+        let copy = renamed(&Contents { objects, ..Contents::default() }, "shop", "copy").objects;
+        let get = |kind| &copy[&Key::new(kind, "copy", "db")];
+        assert_eq!(get(SERVICE)["spec"]["externalName"], "shop.copy.svc.cluster.local");
+        assert_eq!(get(ENDPOINTS)["subsets"], json!([outside]));
+        assert_eq!(get(ENDPOINT_SLICE)["endpoints"], json!([]));
+    }
 
     #[test]
     fn the_pods_of_a_copy_may_read_their_machine_but_take_nothing_of_it() {

@@ -1,0 +1,86 @@
+//! `--into-namespace`: keeps the copy's pods apart from those of the original.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result};
+use stead_api::Key;
+use stead_backup_format::archive::Contents;
+use stead_client::Client;
+use stead_control::names::{NETWORK_POLICY, POD, STATEFUL_SET};
+use stead_json::{Value, json};
+use stead_kinds::networkpolicy::separation::{Party, Separation};
+use stead_planner::selection::Objects;
+
+use super::MANAGER;
+use crate::complain;
+
+pub fn is_separation(kind: &str, object: &Value) -> bool {
+    kind == NETWORK_POLICY && Separation::of_value("", object).is_some()
+}
+
+/// Says what the copy can still reach, before anything is read or created.
+pub fn announce(client: Client, original: &str, namespace: &str) -> Result<()> {
+    let source = Party::new(original, None);
+    complain!("stead: {}", source.warning());
+    if has_others(client, original, namespace)? {
+        complain!(
+            "stead: namespace {namespace} has pods, so only the copy's StatefulSets are kept apart from the original; \
+             take a new namespace, or `{}`",
+            source.sandbox_command()
+        );
+    }
+    Ok(())
+}
+
+/// Whether pods run in the namespace that may be clients of the original, which a restore must not cut off.
+fn has_others(client: Client, original: &str, namespace: &str) -> Result<bool> {
+    let policies = client.objects_in(NETWORK_POLICY, namespace)?;
+    let mut separations = policies.iter().filter_map(|policy| Separation::of_value(namespace, policy));
+    let is_apart = separations.any(|one| one.copy.set.is_none() && one.originals.contains(&Party::new(original, None)));
+    Ok(!is_apart && !client.objects_in(POD, namespace)?.is_empty())
+}
+
+/// Creates the separations for the chosen objects of a renamed backup.
+pub fn separate(client: Client, backup: &Contents, chosen: &Objects, namespace: &str) -> Result<()> {
+    let Some(original) = backup.renamed_from.as_deref() else { return Ok(()) };
+    let mut originals = BTreeSet::from([Party::new(original, None)]);
+    let mut wanted = Vec::new();
+    // The original may be a copy itself, or have one beside it.
+    let is_policy = |key: &Key| key.kind == NETWORK_POLICY && *key.namespace == *namespace;
+    let policies = backup.objects.iter().filter(|(key, _)| is_policy(key));
+    for mut earlier in policies.filter_map(|(_, policy)| Separation::of_value(namespace, policy)) {
+        let Some(set) = &earlier.copy.set else {
+            originals.extend(earlier.originals);
+            continue;
+        };
+        if chosen.contains_key(&Key::new(STATEFUL_SET, namespace, set)) {
+            let beside = earlier.originals.iter().filter(|party| party.namespace == original);
+            let copied = Vec::from_iter(beside.map(|party| Party::new(namespace, party.set.as_deref())));
+            earlier.originals.extend(copied);
+            wanted.push(earlier);
+        }
+    }
+    originals.retain(|party| party.namespace != namespace);
+    if has_others(client, original, namespace)? {
+        for key in chosen.keys().filter(|key| key.kind == STATEFUL_SET) {
+            if client.object(key)?.is_none() {
+                wanted.push(Separation { copy: Party::new(namespace, Some(&key.name)), originals: originals.clone() });
+            }
+        }
+    } else {
+        wanted.push(Separation { copy: Party::new(namespace, None), originals });
+    }
+    wanted.into_iter().try_for_each(|one| create(client, one)).context("keep the copy apart from the original")
+}
+
+fn create(client: Client, mut separation: Separation) -> Result<()> {
+    let key = separation.key();
+    if !client.create_object(key.kind, &separation.object(), MANAGER)? {
+        let known = client.object(&key)?.and_then(|policy| Separation::of_value(&key.namespace, &policy));
+        let known = known.with_context(|| format!("another NetworkPolicy has the name {}", key.name))?;
+        separation.originals.extend(known.originals);
+        client.patch_object(&key, &json!({"metadata": separation.object()["metadata"]}))?;
+    }
+    complain!("{}/{} keeps the copy apart from the original until you delete it", key.kind, key.name);
+    Ok(())
+}
