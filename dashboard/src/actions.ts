@@ -15,6 +15,8 @@ export interface Plan {
 export interface Action {
   verb: string;
   subject: string;
+  /** A better way to the same end, which needs the command line. The dialog shows it first. */
+  advice?: { text: string; command: string };
   input?: { label: string; type: "number" | "text"; value: string };
   plan: (input: string) => Plan | Promise<Plan>;
 }
@@ -127,12 +129,17 @@ export function ofSet(set: Item): Action[] {
 
 export function restore(backup: Item): Action {
   const subject = backup.metadata.name;
+  const set = backup.spec.statefulSet;
   return {
     verb: "Restore",
     subject,
-    input: { label: "New StatefulSet", type: "text", value: `${backup.spec.statefulSet}-restored` },
+    advice: {
+      text: "To look at this backup or rehearse on it, start a sandbox. It has the original's names and addresses, and nothing gets out of it.",
+      command: `stead sandbox create ${set}-copy sts/${set} -n ${backup.metadata.namespace} --backup ${subject}`,
+    },
+    input: { label: "New StatefulSet", type: "text", value: `${set}-restored` },
     plan: (name) => ({
-      effect: `Creates the StatefulSet ${name} with copies of the backup's volumes. Nothing that exists is changed.`,
+      effect: `Creates the StatefulSet ${name} with copies of the backup's volumes. Under a new name it is kept from this namespace's other pods and the original's roles, but not from other namespaces, outside addresses or host paths.`,
       ...creation("SetRestore", backup, name, { backup: subject }),
     }),
   };

@@ -60,7 +60,7 @@ export async function act(page, verb, subject, effect, input) {
   const dialog = page.getByRole("dialog");
   if (input) await dialog.getByRole("textbox").fill(input);
   await sees(dialog, effect);
-  const command = await dialog.locator("code").innerText();
+  const command = await dialog.locator("code").last().innerText();
   await press(dialog, verb);
   await dialog.waitFor({ state: "detached" });
   return command;

@@ -31,6 +31,17 @@ function dryRun({ write }: Plan): Promise<unknown> {
   );
 }
 
+function Command({ text }: { text: string }) {
+  return (
+    <div class="command">
+      <code>{text}</code>
+      <button type="button" onClick={() => navigator.clipboard.writeText(text)}>
+        Copy
+      </button>
+    </div>
+  );
+}
+
 export function Confirmation({ action, onClose }: { action: Action; onClose: () => void }) {
   const dialog = useRef<HTMLDialogElement>(null);
   const [input, setInput] = useState(action.input?.value ?? "");
@@ -72,6 +83,13 @@ export function Confirmation({ action, onClose }: { action: Action; onClose: () 
         <h2 id="question">
           {action.verb} {action.subject}
         </h2>
+        {action.advice && (
+          <>
+            <p>{action.advice.text}</p>
+            <Command text={action.advice.command} />
+            <p>Or, inside the cluster:</p>
+          </>
+        )}
         {action.input && (
           <label>
             {action.input.label}{" "}
@@ -83,14 +101,7 @@ export function Confirmation({ action, onClose }: { action: Action; onClose: () 
           </label>
         )}
         <p role="status">{progress || value?.plan.effect}</p>
-        {value && (
-          <div class="command">
-            <code>{value.plan.command}</code>
-            <button type="button" onClick={() => navigator.clipboard.writeText(value.plan.command)}>
-              Copy
-            </button>
-          </div>
-        )}
+        {value && <Command text={value.plan.command} />}
         <Failure error={error ?? value?.refusal ?? failure} />
         <div class="actions">
           <button type="button" onClick={() => dialog.current?.close()}>
