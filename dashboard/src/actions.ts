@@ -153,7 +153,7 @@ export function drill(backup: Item): Action {
     plan: () => {
       const now = new Date().toISOString();
       return {
-        effect: "Proves the backup by restoring it into a namespace that is then removed.",
+        effect: "Tries the backup by restoring it into a sandbox that is then removed.",
         command: kubectl(backup, "annotate", "--overwrite", "setbackup", subject, `stead.local/drill-request=${now}`),
         write: {
           method: "PATCH",

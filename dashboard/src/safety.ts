@@ -34,7 +34,7 @@ export interface Subject {
   name: string;
   verdicts: Verdict[];
   claims: { name: string; nodes?: string[]; fill?: Fill }[];
-  proof?: { time: string; restoreSeconds?: number };
+  proof?: { time: string; restoreSeconds?: number; lacksCheck?: boolean };
   drillFailure?: string;
   steps: Step[];
 }

@@ -89,17 +89,17 @@ test("a set is scaled by keyboard, paused, restarted, backed up and restored", a
   await sees(row(page, "copy"), "1 of 1 ready");
 });
 
-test("the page Data leads from an unprotected set to a proven backup", async (t) => {
+test("the page Data leads from an unprotected set to a drilled backup", async (t) => {
   const { page } = await open(t);
   await follow(page, /^Data$/);
   await sees(row(page, "copy"), "no backup or snapshot is known");
   assert.equal(await act(page, "Protect", "copy", "each night"), "stead protect sts/copy -n default");
   await sees(row(page, "copy"), /Survives, loses \d/);
-  await sees(row(page, "copy"), /Restore proven .* ago, in/);
+  await sees(row(page, "copy"), /Restore started .* ago, in/);
   await row(page, "queue")
     .getByRole("button", { name: /^saved: Ready/ })
     .click();
-  await act(page, "Drill", "saved", "Proves the backup");
+  await act(page, "Drill", "saved", "Tries the backup");
   await sees(row(page, "queue"), "drill: Passed");
   await sees(page.getByRole("region", { name: "Sets and claims that survive" }), /^1 of \d$/);
   await page.getByRole("progressbar", { name: "Disk of node-1" }).waitFor();

@@ -104,6 +104,7 @@ const titleOf = ({ kind, namespace, name }: Subject): string => `${kind} ${names
 function proofOf({ proof }: Subject): [string, Tone] {
   if (!proof) return ["No restore proven", "none"];
   const took = typeof proof.restoreSeconds === "number" ? `, in ${span(proof.restoreSeconds)}` : "";
+  if (proof.lacksCheck) return [`Restore started ${age(proof.time)} ago${took}; no check`, "none"];
   return [`Restore proven ${age(proof.time)} ago${took}`, "good"];
 }
 
