@@ -7,7 +7,6 @@
 pub mod admission;
 pub mod certificate;
 mod feed;
-pub(crate) mod images;
 pub mod lease;
 pub mod own_node;
 pub mod paths;
@@ -38,6 +37,7 @@ use crate::Server;
 use crate::bodies::{Out, json_response};
 use crate::node::usage;
 use crate::peers::PREFIX;
+use crate::peers::images;
 use crate::peers::routes::{
     ADDRESSES, FEED, FILLS, IMAGE, IMAGE_SOURCE, JOIN, LEAVE, SERVERS, SNAPSHOTS, SOCKETS, SOURCES, TRUST, USAGE,
     VOLUME_SECRETS,

@@ -1,5 +1,6 @@
 //! How machines call each other. `machines.rs` has the routes that they serve.
 
+pub(crate) mod images;
 pub mod pipe;
 pub mod remote;
 pub mod routes;

@@ -241,7 +241,7 @@ impl stead_transfer_io::Server for Volumes {
 
     fn fetch_image(&self, image: &str) -> Result<()> {
         let own = self.hosts.values().next().context("this server has no node")?;
-        crate::machines::images::fetch_for_sandbox(&self.server()?, &self.runtime, own, image)
+        crate::peers::images::fetch_for_sandbox(&self.server()?, &self.runtime, own, image)
     }
 
     fn connect(&self, node: &str, route: Route) -> Result<Option<UnixStream>> {

@@ -48,7 +48,7 @@ impl Order {
 /// Has the host perform an action, unless it is a copy from another machine.
 pub fn perform(server: &Weak<Server>, runtime: &Handle, own: &Host, action: Action) -> Observation {
     if let (Action::FindImage { image } | Action::PullImage { image, .. }, Some(server)) = (&action, server.upgrade()) {
-        return super::images::perform(&server, runtime, own, action.clone(), image);
+        return crate::peers::images::perform(&server, runtime, own, action.clone(), image);
     }
     let Action::CopyDirectory { to, is_unused: false, .. } = &action else { return own.perform(action) };
     match server.upgrade().map_or(Ok(false), |server| fetch(&server, runtime, own, to)) {
