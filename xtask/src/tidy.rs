@@ -16,6 +16,7 @@ const CONTROL_ORDER: [&str; 4] = ["facts", "index", "plan", "controllers"];
 /// The same for `serve`. `server` alone may name later modules, because it holds the state of each.
 const SERVE_ORDER: &[&str] = &[
     "process",
+    "sandboxes",
     "mailbox",
     "bodies",
     "audit",

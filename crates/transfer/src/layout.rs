@@ -1,4 +1,4 @@
-//! The nodes and the address ranges of a cluster. A sandbox gets the same, because databases keep them on their volumes.
+//! The nodes and the ranges of a cluster. A sandbox gets the same, because databases keep them on their volumes.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
