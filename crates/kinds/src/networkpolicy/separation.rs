@@ -1,7 +1,7 @@
 //! The NetworkPolicy that keeps a restored copy apart from its original.
 //!
 //! The rules of policies only allow, so any other policy could undo them. This one has its meaning in annotations, and
-//! what it refuses stays refused. Its spec selects no pod, so it opens nothing where the annotations are not understood.
+//! what it refuses stays refused. Its spec selects no pod, so it opens nothing where the annotations are unknown.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -153,7 +153,7 @@ pub struct BackupStatus {
     /// The Secrets and ConfigMaps that the pods name, each with its copy or the reason why it has none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub configuration: Vec<ConfigurationEntry>,
-    /// Its ServiceAccount, the NetworkPolicy of a copy, and the labels, annotations and field managers of the other objects.
+    /// Its ServiceAccount, a copy's NetworkPolicy, and the labels, annotations and field managers of the other objects.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(test, schemars(with = "Vec<serde_json::Value>"))]
     pub companions: Vec<Value>,

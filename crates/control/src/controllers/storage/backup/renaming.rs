@@ -6,7 +6,7 @@ use stead_json::{Value, json};
 use crate::index::links::Link;
 use crate::plan::View;
 
-/// Gives every label that the selector, a placement rule or a Service of the original looks at the new name as its value.
+/// Sets every label that the selector, a placement rule or a Service of the original looks at to the new name.
 pub fn rename(view: &View, namespace: &str, name: &str, spec: &mut Value) -> Result<(), String> {
     let old = spec["template"]["metadata"]["labels"].clone();
     let selector = LabelSelector::from_value(spec.get("selector")).map_err(|error| error.0)?;
