@@ -76,7 +76,7 @@ fn a_lost_volume_is_replaced_from_the_newest_backup_that_has_it_without_reading_
         let set = Set::of(world.plane.view(), world.snapshot().find(STATEFUL_SET, "big", "web").unwrap());
         read_count::take();
         let seeds = seed::replacement(&set, 0, &mut Plan::none()).unwrap();
-        assert!(matches!(&seeds[0], seed::Seed::Backup(volume) if volume.size == "2"));
+        assert!(matches!(&seeds[0], seed::Seed::Restore { volume, .. } if volume.size == "2"));
         assert!(seed::replacement(&set, 1, &mut Plan::none()).is_none());
         let all = read_count::take() as u64;
         [Reads { all, at_once: all }]
