@@ -1,58 +1,76 @@
-//! The clock of the control plane and the node agents: the machine's clock, except that it never goes back.
+//! The machine's clock. In a server it never jumps, so that leases, back-offs and deadlines take their real time.
 //!
-//! If the machine's clock is set back, leases must still be renewed, back-offs must end and retries must happen. The
-//! time then continues from its last value until the machine's clock has caught up or the server is restarted.
+//! There it counts on by the monotonic clock, and drifts towards the machine's date. If the two are too far apart for
+//! that, [`was_set`] says so, and the server starts anew with the new date while its containers run on.
 
-use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
+use rustix::time::{ClockId, clock_gettime};
 
-/// The last returned time, and when it was returned.
-static LAST: Mutex<Option<(Timestamp, Instant)>> = Mutex::new(None);
+/// The clock runs fast or slow by at most one part in so many.
+const DRIFT_PARTS: i32 = 100;
+const OFFSET_MAX: SignedDuration = SignedDuration::from_secs(10);
 
-/// The current time. Never before an earlier result in this process.
-pub fn now() -> Timestamp {
-    let (wall, tick) = (Timestamp::now(), Instant::now());
-    // Nothing can panic while it is held.
-    let mut last = LAST.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-    let now = match *last {
-        Some((said, at)) => later(said, tick.saturating_duration_since(at), wall),
-        None => wall,
-    };
-    *last = Some((now, tick));
-    now
+#[derive(Clone, Copy)]
+struct Reading {
+    date: Timestamp,
+    /// It goes on while the machine sleeps.
+    since_boot: SignedDuration,
 }
 
-/// The later one of the machine's time and the last result plus the time that has passed since.
-fn later(said: Timestamp, passed: Duration, wall: Timestamp) -> Timestamp {
-    said.checked_add(passed).map_or(wall, |expected| expected.max(wall))
+/// `None` outside of a server.
+static LAST: Mutex<Option<Reading>> = Mutex::new(None);
+
+impl Reading {
+    fn of_machine() -> Reading {
+        let time = clock_gettime(ClockId::Boottime);
+        Reading { date: Timestamp::now(), since_boot: SignedDuration::new(time.tv_sec, time.tv_nsec as i32) }
+    }
+
+    fn towards(self, machine: Reading) -> Reading {
+        let passed = (machine.since_boot - self.since_boot).abs();
+        let drift = passed / DRIFT_PARTS;
+        let step = machine.date.duration_since(self.date).clamp(passed - drift, passed + drift);
+        Reading { date: self.date.checked_add(step).unwrap_or(self.date), ..machine }
+    }
+}
+
+fn last() -> MutexGuard<'static, Option<Reading>> {
+    LAST.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub fn keep_steady() {
+    last().get_or_insert_with(Reading::of_machine);
+}
+
+pub fn now() -> Timestamp {
+    let mut last = last();
+    let Some(last) = &mut *last else { return Timestamp::now() };
+    *last = last.towards(Reading::of_machine());
+    last.date
+}
+
+/// Whether the machine's date has jumped since [`keep_steady`].
+pub fn was_set() -> bool {
+    // The process may be stopped between any two readings.
+    let before = now();
+    let date = Timestamp::now();
+    before.duration_since(date) > OFFSET_MAX || date.duration_since(now()) > OFFSET_MAX
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn at(text: &str) -> Timestamp {
-        text.parse().expect("a time")
-    }
-
     #[test]
     fn a_clock_set_back_does_not_stop_time_f01() {
-        let noon = at("2026-01-01T12:00:00Z");
-        let second = Duration::from_secs(1);
-        assert_eq!(later(noon, second, at("2026-01-01T12:00:01Z")), at("2026-01-01T12:00:01Z"));
-        assert_eq!(later(noon, second, at("2026-01-01T11:00:01Z")), at("2026-01-01T12:00:01Z"), "set back by an hour");
-        assert_eq!(later(noon, second, at("2026-01-01T15:00:00Z")), at("2026-01-01T15:00:00Z"), "set forward");
-    }
-
-    #[test]
-    fn what_it_says_never_goes_back() {
-        let mut before = now();
-        for _ in 0..1000 {
-            let next = now();
-            assert!(next >= before);
-            before = next;
+        let at = |date, since_boot| Reading {
+            date: Timestamp::from_second(date).unwrap(),
+            since_boot: SignedDuration::from_secs(since_boot),
+        };
+        for (machine, steady) in [(6000, 6000), (6003, 6003), (0, 5990), (99_000, 6010)] {
+            assert_eq!(at(5000, 0).towards(at(machine, 1000)).date.as_second(), steady);
         }
     }
 }

@@ -35,6 +35,8 @@ pub struct Admin {
 /// How long the response to `stead down` may take on a busy machine.
 const ANSWERS_LEAVE: Duration = Duration::from_secs(10);
 
+const DATE_CHECK_EVERY: Duration = Duration::from_secs(2);
+
 /// How long other connections can take to end.
 const CONNECTIONS_END: Duration = Duration::from_millis(200);
 
@@ -46,7 +48,17 @@ pub(crate) async fn told_to_stop(down: &mut mpsc::Receiver<Down>) -> std::io::Re
         down = down.recv() => down,
         _ = terminate.recv() => None,
         _ = interrupt.recv() => None,
+        error = follow_date() => return Err(std::io::Error::other(error)),
     })
+}
+
+/// Replaces the process when the machine's clock was set. A sandbox would end with its server, and keeps its date.
+async fn follow_date() -> anyhow::Error {
+    while !stead_io::clock::was_set() || stead_host::rootless::sealed::is_inside() {
+        tokio::time::sleep(DATE_CHECK_EVERY).await;
+    }
+    tracing::warn!("the machine's clock was set, so Stead starts anew with that date; containers run on");
+    crate::process::start_anew()
 }
 
 /// Answers `stead down` and ends the connections.

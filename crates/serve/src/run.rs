@@ -41,6 +41,7 @@ use crate::{Role, Server, recovery, settings};
 /// `follow`: updates the users' kubeconfigs.
 pub fn run(options: &Options, follow: Follow) -> Result<()> {
     set_oom_score(&options.data_dir);
+    stead_io::clock::keep_steady();
     let mut starter = Starter::connect(options.notify.as_deref());
     let started = match Config::read(&options.data_dir) {
         Ok(Some(Config { joined: Some(_), .. })) => {
