@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 
+/// To a node whose clock is ahead, each new token has expired already.
+const TOKEN_AGE_MIN: SignedDuration = SignedDuration::from_mins(1);
 /// The age at which a token is refreshed at the latest.
 const TOKEN_AGE_MAX: SignedDuration = SignedDuration::from_hours(24);
 
@@ -29,7 +31,7 @@ impl Token {
     /// When to request the next token: when a fifth of the lifetime is left.
     pub fn refresh_at(&self) -> Timestamp {
         let life = self.expires_at.duration_since(self.issued_at);
-        self.issued_at + (life * 4 / 5).min(TOKEN_AGE_MAX)
+        self.issued_at + (life * 4 / 5).clamp(TOKEN_AGE_MIN, TOKEN_AGE_MAX)
     }
 }
 

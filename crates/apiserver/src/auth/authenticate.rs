@@ -45,12 +45,14 @@ pub fn authenticate(
 }
 
 fn bound_user(snapshot: &Snapshot, now: Timestamp, claims: &TokenClaims) -> Result<User, String> {
+    /// The leeway of the JWT library of kube-apiserver.
+    const SKEW_SECONDS: i64 = 60;
     let bound = &claims.kubernetes;
     let (namespace, account) = (&bound.namespace, &bound.serviceaccount);
-    if claims.exp <= now.as_second() {
+    if claims.exp <= now.as_second() - SKEW_SECONDS {
         return Err("service account token has expired".into());
     }
-    if claims.nbf > now.as_second() {
+    if claims.nbf > now.as_second() + SKEW_SECONDS {
         return Err("service account token is not valid yet".into());
     }
     let mut user = account_user(snapshot, now, namespace, account)?;

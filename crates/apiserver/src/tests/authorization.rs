@@ -177,7 +177,9 @@ fn id02_id03_id05_tokens_die_with_what_they_are_bound_to() {
 
     let free = claims(&mut server, json!({"spec": {"expirationSeconds": 600}}));
     assert!(authenticate_token(&server, &free).is_ok());
-    server.wait(601);
+    server.wait(659);
+    assert!(authenticate_token(&server, &free).is_ok());
+    server.wait(2);
     let expired = authenticate_token(&server, &free);
     assert_eq!(expired, Err("service account token has expired".into()));
     assert_eq!(

@@ -168,31 +168,30 @@ fn number(word: &str, low: u32, names: &[&str]) -> Result<u32, String> {
 }
 
 impl Fields {
+    /// Minutes pass in absolute time, as in Kubernetes' cron library. So a time of the hour that autumn repeats comes
+    /// twice, and one of the hour that spring skips does not come.
     fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
-        let mut local: DateTime = zone.to_datetime(after).with().second(0).subsec_nanosecond(0).build().ok()?;
-        local = local.checked_add(1.minute()).ok()?;
-        let last_year = local.year().checked_add(YEARS_AHEAD_MAX)?;
-        while local.year() <= last_year {
-            let date = local.date();
-            if !bit(self.months, date.month()) {
-                local = next_month(date)?.at(0, 0, 0, 0);
-            } else if !self.has_day(date) {
-                local = date.tomorrow().ok()?.at(0, 0, 0, 0);
+        let mut at = Timestamp::from_second((after.as_second().div_euclid(60) + 1) * 60).ok()?;
+        let last_year = zone.to_datetime(at).year().checked_add(YEARS_AHEAD_MAX)?;
+        let start_of = |date: Date| zone.to_timestamp(date.at(0, 0, 0, 0)).ok();
+        loop {
+            let local: DateTime = zone.to_datetime(at);
+            let next_minute = at.checked_add(1.minute()).ok()?;
+            let candidate = if local.year() > last_year {
+                return None;
+            } else if !bit(self.months, local.month()) {
+                start_of(next_month(local.date())?)?
+            } else if !self.has_day(local.date()) {
+                start_of(local.date().tomorrow().ok()?)?
             } else if !bit(self.hours, local.hour()) {
-                local = date.at(local.hour(), 0, 0, 0).checked_add(1.hour()).ok()?;
+                at.checked_add((60 - local.minute()).minutes()).ok()?
             } else if !bit(self.minutes, local.minute()) {
-                local = local.checked_add(1.minute()).ok()?;
+                next_minute
             } else {
-                let at = zone.to_ambiguous_timestamp(local).compatible().ok()?;
-                // A skipped local time maps to a different one; the earlier instance of a repeated one may lie
-                // in the past.
-                if zone.to_datetime(at) == local && at > after {
-                    return Some(at);
-                }
-                local = local.checked_add(1.minute()).ok()?;
-            }
+                return Some(at);
+            };
+            at = candidate.max(next_minute);
         }
-        None
     }
 
     fn has_day(&self, date: Date) -> bool {
@@ -241,6 +240,9 @@ mod tests {
         assert_eq!(next("0 8 * * *", "2026-07-01T00:00:00Z", "Europe/Berlin"), "2026-07-01T06:00:00Z");
         // 2026-03-29 02:30 does not exist in Berlin.
         assert_eq!(next("30 2 * * *", "2026-03-28T12:00:00Z", "Europe/Berlin"), "2026-03-30T00:30:00Z");
+        // 2026-10-25 02:30 comes twice.
+        assert_eq!(next("30 2 * * *", "2026-10-25T00:30:00Z", "Europe/Berlin"), "2026-10-25T01:30:00Z");
+        assert_eq!(next("* * * * *", "2026-10-25T00:59:00Z", "Europe/Berlin"), "2026-10-25T01:00:00Z");
         assert!(zone("Mars/Base").is_none());
     }
 

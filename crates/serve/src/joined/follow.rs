@@ -57,13 +57,23 @@ impl Follower {
                 0 => "containers run on, but none is started and DNS does not answer",
                 _ => "pods, Services and DNS go on as last known",
             };
-            let text = format!(
-                "no connection to the server ({error:#}); {meanwhile}. If the server has a new address, run `stead reconnect HOST:PORT`"
-            );
+            let text = format!("no connection to the server ({error:#}); {meanwhile}. {}", self.advice());
             if self.plane.set_outage(Some(text.clone())) {
                 tracing::warn!("{text}");
             }
             tokio::time::sleep(RETRY / self.link.switch() as u32).await;
+        }
+    }
+
+    fn advice(&self) -> String {
+        let pem = crate::link::identity_file::read(&self.dir).unwrap_or_default();
+        match stead_pki::validity::Validity::of_pem(pem.as_bytes()).filter(|own| own.until < stead_io::clock::now()) {
+            Some(own) => format!(
+                "This machine's certificate expired at {}. If its clock is right, run `stead down` here, and on a server \
+                 `kubectl delete node {}` and `stead token create --print-join-command`. That command brings it back with its volumes",
+                own.until, self.joined.name
+            ),
+            None => "If the server has a new address, run `stead reconnect HOST:PORT`".into(),
         }
     }
 
