@@ -13,6 +13,15 @@ pub fn rfc3339_micro(time: Timestamp) -> String {
     DateTimePrinter::new().precision(Some(6)).timestamp_to_string(&time)
 }
 
+/// Whether a stored time comes from a clock that was wrong. The clocks of two servers may differ by a little.
+pub fn is_future(time: Timestamp, now: Timestamp) -> bool {
+    time.duration_since(now).as_secs() > 60
+}
+
+pub fn unless_future(time: Option<Timestamp>, now: Timestamp) -> Option<Timestamp> {
+    time.filter(|time| !is_future(*time, now))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use stead_api::Object;
 pub use stead_client::routes::status::{Drills, RetainedBackup, Schedule};
 use stead_control::names::{REPOSITORY, SET_BACKUP, SNAPSHOT, SNAPSHOT_CONTENT};
-use stead_control::{facts, retained_backup};
+use stead_control::{duties, facts, retained_backup};
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::condition::HEALTHY;
 use stead_kinds::stead::repository::{RepositorySpec, RepositoryStatus};
@@ -25,6 +25,11 @@ pub fn all(snapshot: &Snapshot, data_dir: Option<&PathBuf>) -> Vec<Schedule> {
     of_sets.chain(of_repositories).chain(data_dir.into_iter().flat_map(|data_dir| of_archives(data_dir))).collect()
 }
 
+fn lapse_of(object: &Object) -> Option<String> {
+    let now = stead_io::clock::now();
+    duties::of(object, now).iter().find(|duty| duty.name == duties::BACKUP)?.lapse(now)
+}
+
 fn of_set(backup: &Object) -> Option<Schedule> {
     let mut schedule = Schedule {
         namespace: backup.key.namespace.to_string(),
@@ -36,7 +41,7 @@ fn of_set(backup: &Object) -> Option<Schedule> {
             let lacks_check = !state.is_proven();
             let SetBackup { spec, status } = state;
             schedule.last_success = status.last_successful_time;
-            schedule.trouble = status.conditions.why_not(HEALTHY).map(str::to_owned);
+            schedule.trouble = status.conditions.why_not(HEALTHY).map(str::to_owned).or_else(|| lapse_of(backup));
             if spec.drill.is_some() || backup.meta.annotation(facts::backup::DRILL_REQUEST).is_some() {
                 schedule.drills = Some(Drills {
                     last_success: status.last_proven_restore_time,
@@ -58,7 +63,7 @@ fn of_set(backup: &Object) -> Option<Schedule> {
 
 fn of_repository(snapshot: &Snapshot, repository: &Object) -> Option<Schedule> {
     let has_schedule = RepositorySpec::of(repository).is_ok_and(|spec| spec.cluster_backups.is_some());
-    let trouble = stead_control::repository::errors(snapshot, repository);
+    let trouble = stead_control::repository::errors(snapshot, repository).or_else(|| lapse_of(repository));
     let name = format!("backuprepository/{}", repository.key.name);
     let last_success = RepositoryStatus::of(repository).last_successful_time;
     (trouble.is_some() || has_schedule).then(|| Schedule {

@@ -1,6 +1,7 @@
 //! Why a claim has no volume, and what is wrong with snapshots and backups.
 
 use stead_api::Object;
+use stead_control::duties::{self, BACKUP, Duty};
 use stead_control::facts::matching;
 use stead_control::facts::volume::class_name;
 use stead_control::names::{DIRECTORY_PROVISIONER, HOSTNAME, NODE, STORAGE_CLASS, VOLUME};
@@ -219,7 +220,9 @@ pub fn repository(cluster: &Cluster, repository: &Object, value: &Value) -> Opti
         Ok(read) => read.status,
         Err(why) => return unreadable(&why),
     };
-    let why = stead_control::repository::errors(cluster.snapshot, repository)?;
+    let Some(why) = stead_control::repository::errors(cluster.snapshot, repository) else {
+        return overdue(cluster, repository, |_| true);
+    };
     if status.open_error.is_none() && stead_control::repository::is_suspended(cluster.snapshot, repository) {
         return suspended();
     }
@@ -231,17 +234,38 @@ pub fn backup(cluster: &Cluster, backup: &Object, value: &Value) -> Option<Advic
         Ok(read) => read.status,
         Err(why) => return unreadable(&why),
     };
+    let has_schedule =
+        stead_control::facts::backup::schedule_of(backup).iter().any(|key| cluster.snapshot.get(key).is_some());
     match (status.conditions.why_not(HEALTHY), &status.message) {
         _ if status.phase == Phase::Suspended => suspended(),
-        (Some(why), _) => advice!("has no current backup: {why}", "correct that before its next turn"),
+        (Some(why), _) => advice!("has no current backup: {why}", "correct that, and it is tried again"),
+        // A drill that has failed is a problem by itself.
+        _ if status.phase == Phase::Scheduled => {
+            overdue(cluster, backup, |duty| duty.name == BACKUP || status.drill_error.is_none())
+        }
         // Its schedule speaks for it.
-        _ if cluster.controller_of(backup).is_some() => None,
+        _ if cluster.controller_of(backup).is_some() || has_schedule => None,
         (_, Some(why)) if status.phase == Phase::Pending && !cluster.is_new(value) => {
             advice!("has not begun: {why}", "correct that")
         }
-        (_, Some(why)) if status.phase == Phase::Failed => failed(why),
+        (_, Some(why)) if status.phase == Phase::Failed && !is_made_up_for(cluster, backup) => failed(why),
         _ => None,
     }
+}
+
+/// Whether a later backup of the same kind has succeeded.
+fn is_made_up_for(cluster: &Cluster, failed: &Object) -> bool {
+    let Ok(SetBackup { spec, .. }) = SetBackup::of(failed) else { return false };
+    let all = cluster.snapshot.list(failed.key.kind, &failed.key.namespace);
+    let mut later = all.filter(|one| one.meta.creation_timestamp > failed.meta.creation_timestamp);
+    later.any(|one| {
+        SetBackup::of(one).is_ok_and(|other| other.status.phase == Phase::Ready && other.spec.is_like(&spec))
+    })
+}
+
+fn overdue(cluster: &Cluster, object: &Object, counts: impl Fn(&Duty) -> bool) -> Option<Advice> {
+    let why = duties::of(object, cluster.now).into_iter().filter(counts).find_map(|duty| duty.lapse(cluster.now))?;
+    advice!("is overdue: {why}", "see whether its repository and its disks answer; `stead logs` may tell more")
 }
 
 pub fn restore(_: &Cluster, _: &Object, value: &Value) -> Option<Advice> {

@@ -46,6 +46,7 @@ pub enum Doubt {
     LacksReplicas,
     /// It has the writes that a restore has since taken back.
     Undone,
+    Misdated,
     Partial,
     OfEarlierClaim,
 }
@@ -58,6 +59,7 @@ impl fmt::Display for Doubt {
             Doubt::FailedDrill => "whose drill has failed",
             Doubt::LacksReplicas => "which lacks volumes",
             Doubt::Undone => "which has data that a restore has since replaced",
+            Doubt::Misdated => "whose date is in the future",
             Doubt::Partial => "which has only a part of the claim",
             Doubt::OfEarlierClaim => "which has the data from before a claim was made anew",
         })
@@ -79,7 +81,7 @@ impl fmt::Display for PassedOver<'_> {
 /// The claims that a target has had, as the newest point of each of its applications shows them.
 pub fn claims_of(points: &[&Point], target: &Target) -> Claims {
     let mut newest_first = points.to_vec();
-    newest_first.sort_by_key(|point| Reverse(point.time));
+    newest_first.sort_by_key(|point| point.age());
     let mut claims = Claims::new();
     let mut shown: BTreeSet<Target> = BTreeSet::new();
     for point in newest_first {
@@ -159,6 +161,7 @@ struct Flaws {
     lacking_of_pod: usize,
     has_failed_drill: bool,
     is_given_up: bool,
+    is_misdated: bool,
     lacks_replicas: bool,
 }
 
@@ -169,6 +172,7 @@ impl Flaws {
             lacking_of_pod: group.iter().filter(|member| !member.is_in(point)).count(),
             has_failed_drill: point.has_failed_drill(),
             is_given_up: group.iter().any(|member| member.claim.history.gives_up(point.time)),
+            is_misdated: point.is_misdated,
             lacks_replicas: together.iter().any(|member| point.lacks(member.name)),
         }
     }
@@ -180,6 +184,8 @@ impl Flaws {
             Some(Doubt::FailedDrill)
         } else if self.is_given_up {
             Some(Doubt::Undone)
+        } else if self.is_misdated {
+            Some(Doubt::Misdated)
         } else {
             (self.lacking_of_pod > 0).then_some(Doubt::LacksClaimOfPod)
         }

@@ -26,6 +26,8 @@ pub struct Point {
     pub form: Form,
     /// The moment of its data.
     pub time: Timestamp,
+    /// Whether that time has not come yet. Its real age is unknown then.
+    pub is_misdated: bool,
     pub place: Place,
     /// What it is a backup of.
     pub scope: Target,
@@ -174,6 +176,15 @@ impl Point {
         if drill.phase == Some(DrillPhase::Failed) && is_tried && drill.has_check.is_none() {
             self.drill.get_or_insert(DrillPhase::Failed);
         }
+    }
+
+    pub fn check_date(&mut self, now: Timestamp) {
+        self.is_misdated = stead_api::time::is_future(self.time, now);
+    }
+
+    /// The key by which the newest comes first.
+    pub fn age(&self) -> (bool, std::cmp::Reverse<Timestamp>) {
+        (self.is_misdated, std::cmp::Reverse(self.time))
     }
 
     pub fn has_failed_drill(&self) -> bool {

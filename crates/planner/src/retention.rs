@@ -54,6 +54,7 @@ pub enum Reason {
     LastWhole,
     LastProven,
     LastOfReplaced { claim: String },
+    Misdated,
     Daily,
     Weekly,
     Monthly,
@@ -68,6 +69,7 @@ impl fmt::Display for Reason {
             Reason::LastWhole => f.write_str("last complete"),
             Reason::LastProven => f.write_str("last that passed a drill"),
             Reason::LastOfReplaced { claim } => write!(f, "last of the earlier {claim}"),
+            Reason::Misdated => f.write_str("dated after the newest"),
             Reason::Daily => f.write_str("daily"),
             Reason::Weekly => f.write_str("weekly"),
             Reason::Monthly => f.write_str("monthly"),
@@ -131,6 +133,15 @@ fn last_of_replaced_claims<'a>(series: &[&'a Backup]) -> Vec<(&'a Backup, &'a st
     kept
 }
 
+/// The backups from before a leap in the dates, for a day after it. The clock may be ahead, and will be set back.
+fn before_leap<'s, 'a>(series: &'s [&'a Backup]) -> Option<&'s [&'a Backup]> {
+    const DAY: SignedDuration = SignedDuration::from_hours(24);
+    let gap = |position: usize| Some(series.get(position)?.time.duration_since(series.get(position + 1)?.time));
+    let recent = series.iter().take_while(|backup| series[0].time.duration_since(backup.time) < DAY).count();
+    let leap = gap(recent.checked_sub(1)?)?;
+    (leap > DAY * 2 && leap > gap(recent)? * 3).then(|| &series[recent..])
+}
+
 impl Policy {
     /// For a series that only the administrator can change.
     pub fn plain(retention: Retention) -> Policy {
@@ -154,7 +165,29 @@ impl Policy {
 
     /// Judges the series that `new` belongs to, at its time. The backups have to be in the order of their times.
     pub fn judge(&self, backups: &[Backup], new: &Backup) -> Verdicts {
-        let series = series_of(backups, new);
+        let mut series = series_of(backups, new);
+        let misdated =
+            Vec::from_iter(series.extract_if(.., |backup| stead_api::time::is_future(backup.time, new.time)));
+        let mut verdicts = self.judge_series(&series, new);
+        if let Some(earlier) = before_leap(&series) {
+            for (id, mut reasons) in self.judge_series(earlier, earlier[0]) {
+                let known = verdicts.entry(id).or_default();
+                reasons.retain(|reason| {
+                    known.is_empty()
+                        && matches!(
+                            reason,
+                            Reason::Daily | Reason::Weekly | Reason::Monthly | Reason::ScheduleChanged { .. }
+                        )
+                });
+                known.extend(reasons);
+            }
+        }
+        // If the clock is wrong now, these are the newest.
+        verdicts.extend(misdated.iter().map(|backup| (backup.id.clone(), vec![Reason::Misdated])));
+        verdicts
+    }
+
+    fn judge_series(&self, series: &[&Backup], new: &Backup) -> Verdicts {
         let mut verdicts: Verdicts = series.iter().map(|backup| (backup.id.clone(), Vec::new())).collect();
         let mut keep = |backup: &Backup, reason: Reason| verdicts.entry(backup.id.clone()).or_default().push(reason);
         let Retention { last, daily, weekly, monthly } = self.retention;
@@ -190,7 +223,7 @@ impl Policy {
         {
             keep(backup, Reason::LastProven);
         }
-        for (backup, claim) in last_of_replaced_claims(&series) {
+        for (backup, claim) in last_of_replaced_claims(series) {
             keep(backup, Reason::LastOfReplaced { claim: claim.into() });
         }
         let hold = SignedDuration::from_hours(24 * i64::from(self.days_after_change));
@@ -240,6 +273,14 @@ mod tests {
             time,
             ..Backup::default()
         }
+    }
+
+    #[test]
+    fn a_clock_that_is_ahead_for_a_while_costs_no_backup() {
+        let on = |day: i64| Backup::new(day as u64, "", "series", Timestamp::from_second(day * 86400).unwrap());
+        let policy = Policy::plain(Retention { daily: 3, ..Retention::default() });
+        assert_eq!(expired(policy.judge(&[1, 2, 3, 900].map(on), &on(900))), [""; 0]);
+        assert_eq!(expired(policy.judge(&[1, 2, 3, 4, 900].map(on), &on(4))), [on(1).id]);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use stead_store::Snapshot;
 
 use crate::buckets::Places;
 
-pub fn in_namespace(objects: &Snapshot, namespace: &str, places: &Places) -> Vec<Point> {
+pub fn in_namespace(objects: &Snapshot, namespace: &str, places: &Places, now: Timestamp) -> Vec<Point> {
     let backups = objects.list(SET_BACKUP, namespace).filter(|one| !one.meta.is_deleting());
     let mut points: Vec<Point> = backups.filter_map(|backup| of_set(backup, places)).collect();
     for owner in objects.list(SET_BACKUP, namespace) {
@@ -30,6 +30,7 @@ pub fn in_namespace(objects: &Snapshot, namespace: &str, places: &Places) -> Vec
         }
     }
     points.extend(of_cluster(objects, namespace, places));
+    points.iter_mut().for_each(|point| point.check_date(now));
     points
 }
 

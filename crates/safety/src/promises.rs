@@ -86,7 +86,7 @@ fn verdict(loss: Loss, Source { point, doubt }: Source, name: &str, claim: &Clai
     Verdict {
         hazard,
         outcome: if is_certain { Outcome::FromCopy } else { Outcome::Depends },
-        as_of: Some(point.time),
+        as_of: Some(point.time).filter(|_| !point.is_misdated),
         why: doubt.map_or_else(|| format!("{point}{condition}"), |doubt| format!("{point}, {doubt}")),
         command: Some(command),
     }

@@ -20,22 +20,28 @@ use crate::verdicts::Facts;
 use crate::{Claim, Hazard, Proof, Subject, buckets, points, promises, steps};
 
 /// The sets and the other claims of a namespace, or with "" of all.
-pub fn assess(objects: &Snapshot, namespace: &str, fill_of: &dyn Fn(&Object) -> Option<Fill>) -> Vec<Subject> {
+pub fn assess(
+    objects: &Snapshot,
+    namespace: &str,
+    now: jiff::Timestamp,
+    fill_of: &dyn Fn(&Object) -> Option<Fill>,
+) -> Vec<Subject> {
     let mut namespaces: Vec<&str> = objects.list(CLAIM, namespace).map(|claim| &*claim.key.namespace).collect();
     namespaces.dedup();
     let places = buckets::places(objects);
-    namespaces.into_iter().flat_map(|namespace| of_namespace(objects, namespace, &places, fill_of)).collect()
+    namespaces.into_iter().flat_map(|namespace| of_namespace(objects, namespace, &places, now, fill_of)).collect()
 }
 
 fn of_namespace(
     objects: &Snapshot,
     namespace: &str,
     places: &Places,
+    now: jiff::Timestamp,
     fill_of: &dyn Fn(&Object) -> Option<Fill>,
 ) -> Vec<Subject> {
     let workloads = application::in_namespace(objects, namespace, KINDS);
     let claims = claims_in(&workloads);
-    let mut promises = promises::of(objects, &points::in_namespace(objects, namespace, places), &claims);
+    let mut promises = promises::of(objects, &points::in_namespace(objects, namespace, places, now), &claims);
     let new = |kind: &str, name: &str| Subject {
         kind: kind.into(),
         namespace: namespace.into(),

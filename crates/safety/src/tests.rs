@@ -44,7 +44,7 @@ fn world() -> World {
 }
 
 fn set(world: &World) -> Subject {
-    assess(world.store.snapshot(), "", &|_| None).remove(0)
+    assess(world.store.snapshot(), "", jiff::Timestamp::MAX, &|_| None).remove(0)
 }
 
 fn outcomes(world: &World) -> Vec<Outcome> {
@@ -282,7 +282,8 @@ fn a_bucket_within_the_cluster_is_no_promise() {
 #[test]
 fn nothing_is_promised_of_a_claim_that_its_pod_passes_by() {
     let world = &mut world();
-    let bypassed = assess(world.store.snapshot(), "", &|_| Some(Fill { is_bypassed: true, ..fill(0, 100) }));
+    let bypassed =
+        assess(world.store.snapshot(), "", jiff::Timestamp::MAX, &|_| Some(Fill { is_bypassed: true, ..fill(0, 100) }));
     assert_eq!(bypassed[0].verdicts[0].outcome, Depends);
     let main = json!({"name": "c", "env": [{"name": "PGDATA", "value": "/a"}], "volumeMounts": [{"name": "data", "mountPath": "/b"}]});
     change(world, STATEFUL_SET, "db", json!({"spec": {"template": {"spec": {"containers": [main]}}}}));

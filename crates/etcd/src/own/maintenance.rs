@@ -14,7 +14,6 @@ use super::OwnEtcd;
 use crate::client::administration::MemberStatus;
 
 const POLL_EVERY: Duration = Duration::from_secs(20);
-const SNAPSHOT_EVERY: Duration = Duration::from_secs(6 * 3600);
 const SNAPSHOTS_KEPT: usize = 5;
 /// etcd reuses free pages, so only a file that is mostly empty is worth the pause.
 const FREE_BYTES_MIN: i64 = 128 << 20;
@@ -38,14 +37,23 @@ pub async fn run(etcd: Arc<OwnEtcd>) {
     }
 }
 
+fn name_at(time: jiff::Timestamp) -> String {
+    format!("etcd-{}.db", time.strftime("%Y%m%dT%H%M%SZ"))
+}
+
 impl OwnEtcd {
+    pub const SNAPSHOT_EVERY: Duration = Duration::from_secs(6 * 3600);
+
     /// Lists the snapshots, the oldest first.
     pub fn snapshots(&self) -> Vec<PathBuf> {
         let files = fs::read_dir(self.path("snapshots")).into_iter().flatten().flatten();
         let own = files.filter(|file| {
             file.file_name().to_str().is_some_and(|name| name.starts_with("etcd-") && name.ends_with("Z.db"))
         });
-        own.map(|file| file.path()).collect::<BTreeSet<_>>().into_iter().collect()
+        // One from a clock that was ahead is not the newest.
+        let limit = name_at(clock::now() + Duration::from_secs(60));
+        let ordered = BTreeSet::from_iter(own.map(|file| (*file.file_name() <= *limit, file.path())));
+        ordered.into_iter().map(|(_, path)| path).collect()
     }
 
     /// When the newest snapshot was written.
@@ -71,7 +79,7 @@ impl OwnEtcd {
         if known
             .iter()
             .filter_map(|path| path.metadata().ok()?.modified().ok()?.elapsed().ok())
-            .any(|age| age < SNAPSHOT_EVERY)
+            .any(|age| age < OwnEtcd::SNAPSHOT_EVERY)
         {
             return Ok(());
         }
@@ -85,10 +93,7 @@ impl OwnEtcd {
             let _ = fs::remove_file(&partial);
             return Err(error);
         }
-        stead_io::files::rename(
-            &partial,
-            &self.path(&format!("snapshots/etcd-{}.db", clock::now().strftime("%Y%m%dT%H%M%SZ"))),
-        )?;
+        stead_io::files::rename(&partial, &self.path("snapshots").join(name_at(clock::now())))?;
         Ok(known.iter().rev().skip(SNAPSHOTS_KEPT - 1).try_for_each(fs::remove_file)?)
     }
 

@@ -158,6 +158,11 @@ pub struct RepositoryStatus {
     pub open_error: Option<String>,
     /// Why the last backup of the cluster has failed.
     pub backup_error: Option<String>,
+    /// How often the backup of the cluster was tried again since its last success.
+    pub retries: Option<u32>,
+    /// When a pruning has last succeeded.
+    #[serde(deserialize_with = "or_default")]
+    pub last_prune_time: Option<Timestamp>,
     /// Why the last pruning has failed.
     pub prune_error: Option<String>,
     /// The damage that the last complete check has found.

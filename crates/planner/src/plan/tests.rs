@@ -68,6 +68,13 @@ fn a_failed_drill_is_the_last_resort_and_damage_is_none() {
 }
 
 #[test]
+fn a_date_in_the_future_is_not_the_newest() {
+    let mut points = [point(1, ALL), point(9000, ALL)];
+    points.iter_mut().for_each(|point| point.check_date(at(5)));
+    assert_eq!(outline(&points, &claims("db", "data-0"), ALL), "data-0@1 9000:Misdated");
+}
+
+#[test]
 fn an_earlier_claim_of_the_name_counts_only_if_it_was_restored() {
     let points = [point(1, ALL), point(2, ALL)];
     let mut one = claims("db", "data-0");

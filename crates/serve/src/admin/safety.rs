@@ -26,7 +26,9 @@ pub async fn serve(server: &Arc<Server>, request: &Request) -> Result<Value, Sta
     let server = Arc::clone(server);
     let answer = move || {
         let head = server.plane.head();
-        let items = stead_safety::assess(&head.store.snapshot, &namespace, &|claim| server.fills.of_claim(claim));
+        let items = stead_safety::assess(&head.store.snapshot, &namespace, stead_io::clock::now(), &|claim| {
+            server.fills.of_claim(claim)
+        });
         json!(Safety {
             items,
             disks: sees_nodes.then(|| server.fills.disks()),

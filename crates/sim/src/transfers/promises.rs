@@ -221,7 +221,9 @@ impl Run {
             }
             plan(points, &claims, &|_| true)
         };
-        for claim in stead_safety::assess(&objects, "default", &|_| None).into_iter().flat_map(|subject| subject.claims)
+        for claim in stead_safety::assess(&objects, "default", self.world.now, &|_| None)
+            .into_iter()
+            .flat_map(|subject| subject.claims)
         {
             let name = &format!("default/{}", claim.name);
             for verdict in claim.verdicts.iter().filter(|verdict| verdict.outcome == Outcome::FromCopy) {

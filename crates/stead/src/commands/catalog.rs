@@ -6,7 +6,6 @@ pub mod entry;
 pub mod local;
 pub mod notes;
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -147,7 +146,8 @@ impl Catalog {
     fn add(&mut self, entries: impl IntoIterator<Item = Entry>) {
         let Query { target, backup, before, .. } = &self.query;
         let known: BTreeSet<String> = self.entries.iter().filter_map(|one| Some(one.listing()?.id.clone())).collect();
-        for entry in entries {
+        for mut entry in entries {
+            entry.point.check_date(stead_io::clock::now());
             let Point { scope, name, id, time, .. } = &entry.point;
             if (target.is_cluster() || scope.is_cluster() || scope.namespace == target.namespace)
                 && backup.as_ref().is_none_or(|named| named == name || named == id)
@@ -157,7 +157,7 @@ impl Catalog {
                 self.entries.push(entry);
             }
         }
-        self.entries.sort_by_key(|entry| Reverse(entry.point.time));
+        self.entries.sort_by_key(|entry| entry.point.age());
     }
 
     /// Keeps the backups of one cluster and of its ancestors, or fails if the user has to choose.

@@ -139,7 +139,12 @@ pub async fn prune(context: &Context, access: &Access, forgotten: &[String]) -> 
 
 fn show<T>(context: &Context, access: &Access, outcome: Result<T>) -> Result<()> {
     for repository in objects_of(context, access) {
-        let status = patch!(RepositoryStatus { prune_error: message_of(&outcome) });
+        let mut status = patch!(RepositoryStatus { prune_error: message_of(&outcome) });
+        if outcome.is_ok() {
+            status.extend(patch!(RepositoryStatus {
+                last_prune_time: Some(stead_control::facts::whole_seconds(context.now()))
+            }));
+        }
         context.write_and_forget(status_patch(&repository, status.into()));
     }
     outcome.map(drop)

@@ -23,7 +23,7 @@ use crate::subject::{Subject, message_of, status_patch};
 
 pub async fn run(subject: &Subject<'_>) -> Result<()> {
     let repository = BackupRepository::of(&subject.object)?;
-    let due = next_due(&subject.context.objects(), &subject.object, &repository);
+    let due = next_due(&subject.context.objects(), &subject.object, &repository, subject.context.now());
     if due.at > subject.context.now() {
         return Ok(());
     }
@@ -58,7 +58,11 @@ async fn open_and_report(subject: &Subject<'_>, known: &RepositoryStatus) -> Res
         // They have been forgotten. An error without the list makes a check due.
         status.extend(patch!(RepositoryStatus { damaged_backups: None }));
     }
-    let is_own = |backup: &&Backup| backup.series == subject.object.meta.uid && !backup.is_incomplete;
+    let is_own = |backup: &&Backup| {
+        backup.series == subject.object.meta.uid
+            && !backup.is_incomplete
+            && !stead_api::time::is_future(backup.time, context.now())
+    };
     let newest = opened.backups.iter().rfind(is_own).map(|backup| whole_seconds(backup.time));
     if newest < known.last_successful_time {
         // Somebody has forgotten the last backup of the cluster.
@@ -91,8 +95,14 @@ async fn back_up(subject: &Subject<'_>, repository: BackupRepository, access: &A
     let retention = repository.spec.cluster_backups.map(|schedule| expiry::retention_of(schedule.rules));
     let made = subject.watch(cluster_backup::back_up(context, access, &subject.object.meta.uid, retention)).await;
     let outcome = made.as_ref().map_err(Clone::clone).and_then(|made| made.require_complete());
-    let mut status =
-        patch!(RepositoryStatus { last_schedule_time: begin, backup_error: message_of(&outcome), progress: None });
+    let retries = repository.status.backup_error.map(|_| repository.status.retries.unwrap_or(0).saturating_add(1));
+    let retries = retries.filter(|_| outcome.is_err());
+    let mut status = patch!(RepositoryStatus {
+        retries,
+        last_schedule_time: begin,
+        backup_error: message_of(&outcome),
+        progress: None
+    });
     if let (Ok(()), Ok(made)) = (&outcome, &made) {
         status.extend(patch!(RepositoryStatus { last_successful_time: Some(whole_seconds(made.backup.time)) }));
     }

@@ -14,6 +14,7 @@ mod companions;
 pub mod configuration;
 mod contents;
 pub mod drill;
+pub mod duties;
 mod hooks_only;
 mod renaming;
 pub mod repository;

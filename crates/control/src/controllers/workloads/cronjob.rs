@@ -163,7 +163,10 @@ fn start(
         plan.wake(next);
     }
     let last = cron.status.as_ref().and_then(|status| status.last_schedule_time.as_ref()).map(|at| at.0);
-    let earliest = last.or(object.meta.creation_timestamp).unwrap_or(view.now);
+    // Nobody knows which times were missed while the clock was wrong, so only the present minute counts then.
+    let earliest = stead_api::time::unless_future(last.or(object.meta.creation_timestamp).or(Some(view.now)), view.now);
+    let earliest = earliest.unwrap_or(facts::after(view.now, -60));
+    let last = stead_api::time::unless_future(last, view.now);
     let within =
         spec.starting_deadline_seconds.map_or(earliest, |seconds| earliest.max(facts::after(view.now, -seconds)));
     let Some(due) = last_missed(&schedule, &zone, within, view.now) else { return };

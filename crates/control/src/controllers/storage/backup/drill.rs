@@ -14,6 +14,7 @@ use std::sync::Arc;
 use jiff::tz::TimeZone;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1 as core;
+use stead_api::time::unless_future;
 use stead_api::{Key, Object};
 use stead_apiserver::admission::DRILL_REQUEST;
 use stead_apiserver::admission::MAY_COPY;
@@ -106,14 +107,14 @@ struct Drill<'a> {
 
 impl<'a> Drill<'a> {
     fn seconds(&self) -> i64 {
-        self.status.drill.start_time.map_or(0, |at| self.view.now.duration_since(at).as_secs())
+        self.status.drill.start_time.map_or(0, |at| self.view.now.duration_since(at).as_secs().abs())
     }
 
     fn newest_backup(&self) -> Option<&'a Arc<Object>> {
         if self.spec.schedule.is_none() {
             return Some(self.owner).filter(|backup| Phase::of(backup) == Phase::Ready);
         }
-        self.view.at(self.view.index.backups.made_by(self.owner, BackupState::Ready).next_back()?)
+        super::schedule::latest(&self.view, self.owner, BackupState::Ready)
     }
 
     /// A restore takes the newest backup also if no schedule has made it, and so does a drill on request.
@@ -125,7 +126,7 @@ impl<'a> Drill<'a> {
                 && SetBackup::of(backup).is_ok_and(|other| other.spec.is_like(&self.spec))
         };
         let all = self.view.list(SET_BACKUP, &self.owner.key.namespace);
-        all.filter(is_alike).max_by_key(|backup| BackupStatus::of(backup).time())
+        all.filter(is_alike).max_by_key(|backup| unless_future(BackupStatus::of(backup).time(), self.view.now))
     }
 
     fn is_due(&mut self) -> bool {
@@ -139,6 +140,7 @@ impl<'a> Drill<'a> {
                 && BackupStatus::of(backup).drill_result.is_none();
         };
         let last = self.status.drill.start_time.or(self.owner.meta.creation_timestamp).unwrap_or(self.view.now);
+        let last = unless_future(Some(last), self.view.now).unwrap_or_default();
         let next = Schedule::parse(schedule).ok().and_then(|schedule| schedule.next(last, &TimeZone::UTC));
         let Some(next) = next else { return false };
         if next > self.view.now {

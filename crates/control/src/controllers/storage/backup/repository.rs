@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use stead_api::time::unless_future;
 use stead_api::{Key, Object};
 use stead_kinds::cronjob::schedule::Schedule;
 use stead_kinds::stead::Phase;
@@ -13,6 +14,7 @@ use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus};
 use stead_kinds::stead::set_restore::RestoreSpec;
 use stead_store::Snapshot;
 
+use super::duties;
 use crate::facts::names::{NAMESPACE, REPOSITORY, SET_BACKUP};
 use crate::facts::{self, cluster};
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
@@ -50,29 +52,33 @@ pub struct Due {
 }
 
 /// The operation that is due next. Times that were missed count once.
-pub fn next_due(snapshot: &Snapshot, repository: &Object, state: &BackupRepository) -> Due {
+pub fn next_due(snapshot: &Snapshot, repository: &Object, state: &BackupRepository, now: Timestamp) -> Due {
     let BackupRepository { spec, status } = state;
     if status.observed_generation != Some(repository.meta.generation) {
         return Due { at: Timestamp::MIN, operation: Operation::Open };
     }
-    let created = repository.meta.creation_timestamp.unwrap_or_default();
+    // After a clock was wrong, all is due.
+    let since =
+        |last: Option<Timestamp>| unless_future(last.or(repository.meta.creation_timestamp), now).unwrap_or_default();
     let open_after = if status.open_error.is_some() { OPEN_AGAIN_SECONDS } else { OPEN_EVERY_SECONDS };
-    let last_open = status.last_open_time.unwrap_or(created);
+    let last_open = since(status.last_open_time);
     let mut due = Due { at: facts::after(last_open, open_after), operation: Operation::Open };
     if status.open_error.is_some() || is_suspended(snapshot, repository) {
         return due;
     }
     let next = |schedule: &str, last: Timestamp| Schedule::parse(schedule).ok()?.next(last, &TimeZone::UTC);
     if let Some(backups) = &spec.cluster_backups
-        && let Some(at) = next(&backups.schedule, status.last_schedule_time.unwrap_or(created))
+        && let Some(at) = next(&backups.schedule, since(status.last_schedule_time))
     {
+        let at = if status.backup_error.is_some() {
+            at.min(duties::retry_at(since(status.last_schedule_time), status.retries))
+        } else {
+            at
+        };
         due = due.min(Due { at, operation: Operation::BackUp });
     }
-    let last_check = status.last_check_time.unwrap_or(created);
-    let check_schedule = spec.check.as_ref().and_then(|check| check.schedule.as_deref());
-    if (spec.access != Mode::ReadOnly || spec.check.is_some())
-        && let Some(at) = next(check_schedule.unwrap_or(CHECK_DEFAULT), last_check)
-    {
+    let last_check = since(status.last_check_time);
+    if let Some(at) = check_schedule(spec).and_then(|schedule| next(schedule, last_check)) {
         due = due.min(Due { at, operation: Operation::Check });
     }
     let repeated_after = if status.check_failure.is_some() {
@@ -86,6 +92,11 @@ pub fn next_due(snapshot: &Snapshot, repository: &Object, state: &BackupReposito
         return due;
     };
     due.min(Due { at: facts::after(last_check, repeated_after), operation: Operation::Check })
+}
+
+pub(super) fn check_schedule(spec: &RepositorySpec) -> Option<&str> {
+    let own = spec.check.as_ref().and_then(|check| check.schedule.as_deref());
+    (spec.access != Mode::ReadOnly || spec.check.is_some()).then(|| own.unwrap_or(CHECK_DEFAULT))
 }
 
 pub fn is_suspended(snapshot: &Snapshot, repository: &Object) -> bool {
@@ -149,7 +160,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         super::show(view, repository, RepositoryStatus::of(repository), Phase::Unavailable, errors, &mut plan);
         return plan;
     };
-    let due = next_due(view.snapshot, repository, &state);
+    let due = next_due(view.snapshot, repository, &state, view.now);
     if due.at <= view.now {
         plan.transfer(repository);
     }

@@ -1,9 +1,12 @@
 //! A SetBackup with a schedule creates others, and deletes the oldest of them.
 //!
 //! Guarantees: only a complete backup displaces a complete one. Backups outlive their schedule. Times that were missed
-//! cause one backup. The condition Healthy says whether the newest backup has worked.
+//! cause one backup, and one that fails is tried again. The condition Healthy says whether the newest has worked.
+
+use std::sync::Arc;
 
 use jiff::tz::TimeZone;
+use stead_api::time::{is_future, unless_future};
 use stead_api::{Key, Object};
 use stead_apiserver::admission::MAY_COPY;
 use stead_json::json;
@@ -14,7 +17,7 @@ use stead_kinds::stead::{KeepRules, Phase};
 use stead_planner::listing::Backup;
 use stead_planner::retention::{Policy, Retention};
 
-use super::{on_refusal, show};
+use super::{duties, on_refusal, show};
 use crate::facts::backup::SCHEDULE;
 use crate::facts::names::{REPOSITORY, SET_BACKUP, STATEFUL_SET};
 use crate::facts::{self, cluster};
@@ -22,7 +25,6 @@ use crate::index::BackupState;
 use crate::plan::{Plan, View};
 
 pub const KEPT_DEFAULT: usize = 7;
-const FAILED_KEPT: usize = 1;
 /// A backup hangs if it has not begun after the first time, or not ended after the second.
 const BEGINS_WITHIN_SECONDS: i64 = 60;
 const ENDS_WITHIN_SECONDS: i64 = 3600;
@@ -41,9 +43,10 @@ pub fn reconcile(view: &View, object: &Object, state: SetBackup) -> Plan {
         return plan;
     }
     let made = |state| view.index.backups.made_by(object, state);
+    let latest = |state| latest(view, object, state).map(|one| &one.key);
     // The server applies the rules to a repository, and deletes the objects of what it has removed there.
     let keep = if spec.repository.is_some() { usize::MAX } else { spec.rules.keep.unwrap_or(KEPT_DEFAULT) };
-    let mut surplus = Vec::from_iter(made(BackupState::Failed).rev().skip(FAILED_KEPT));
+    let mut surplus = Vec::from_iter(made(BackupState::Failed).filter(|key| Some(*key) != latest(BackupState::Failed)));
     if made(BackupState::Ready).len() > keep {
         surplus.extend(expired(view, made(BackupState::Ready).collect(), keep));
     }
@@ -51,11 +54,16 @@ pub fn reconcile(view: &View, object: &Object, state: SetBackup) -> Plan {
     surplus.retain(|key| !drill.is_running() || drill.backup.as_deref() != Some(&key.name));
     plan.add_for_each(view, surplus.into_iter().filter_map(|key| view.at(key)), |plan, one| plan.delete(one));
     let states = [BackupState::Unfinished, BackupState::Ready, BackupState::Unavailable, BackupState::Failed];
-    let newest = states.into_iter().filter_map(|state| made(state).next_back()).max().and_then(|key| view.at(key));
-    let created = newest.and_then(|one| one.meta.creation_timestamp).max(object.meta.creation_timestamp);
-    let last = status.last_schedule_time.max(created);
+    let newest = states.into_iter().filter_map(latest).max().and_then(|key| view.at(key));
+    let created = newest
+        .and_then(|one| one.meta.creation_timestamp)
+        .max(unless_future(object.meta.creation_timestamp.or(Some(view.now)), view.now));
+    let last = unless_future(status.last_schedule_time, view.now).max(created).unwrap_or_default();
+    let has_failed = newest.is_some_and(|one| Phase::of(one) == Phase::Failed);
+    let retry = has_failed.then(|| duties::retry_at(last, status.retries));
+    status.last_successful_time = unless_future(status.last_successful_time, view.now);
     let unfinished = made(BackupState::Unfinished).next();
-    match schedule.next(last.unwrap_or(view.now), &TimeZone::UTC) {
+    match schedule.next(last, &TimeZone::UTC).into_iter().chain(retry).min() {
         Some(at) if at > view.now => plan.wake(at),
         Some(_) if unfinished.is_none() => {
             plan.on_refusal = on_refusal(key, HEALTHY);
@@ -64,15 +72,16 @@ pub fn reconcile(view: &View, object: &Object, state: SetBackup) -> Plan {
             let annotations = json!({SCHEDULE: &*key.name, MAY_COPY: object.meta.annotation(MAY_COPY).unwrap_or("")});
             let metadata = json!({"name": name, "namespace": &*key.namespace, "annotations": annotations});
             plan.create(SET_BACKUP, once.object(metadata));
+            status.retries = has_failed.then(|| status.retries.unwrap_or(0).saturating_add(1));
             status.last_schedule_time = Some(facts::whole_seconds(view.now));
         }
         _ => {}
     }
-    if let Some(ready) = made(BackupState::Ready).next_back().and_then(|key| view.at(key)) {
+    if let Some(ready) = latest(BackupState::Ready).and_then(|key| view.at(key)) {
         let started = BackupStatus::of(ready).start_time.map(facts::whole_seconds);
         status.last_successful_time = status.last_successful_time.max(started);
     }
-    let ended = states[1..].iter().filter_map(|state| made(*state).next_back()).max().and_then(|key| view.at(key));
+    let ended = states[1..].iter().filter_map(|state| latest(*state)).max().and_then(|key| view.at(key));
     let hanging = unfinished.and_then(|key| view.at(key)).filter(|backup| hangs(view, backup, &mut plan));
     let mut health = health(hanging.or(ended).map(|backup| &**backup));
     if newest.is_none()
@@ -89,10 +98,16 @@ pub fn reconcile(view: &View, object: &Object, state: SetBackup) -> Plan {
     plan
 }
 
+/// The newest backup of a schedule in this state.
+pub(super) fn latest<'a>(view: &View<'a>, schedule: &Object, state: BackupState) -> Option<&'a Arc<Object>> {
+    let mut all = view.index.backups.made_by(schedule, state).filter_map(|key| view.at(key));
+    all.rfind(|one| one.meta.creation_timestamp.is_none_or(|time| !is_future(time, view.now)))
+}
+
 /// Those of a schedule's local backups that its retention does not keep. The oldest comes first.
 fn expired<'a>(view: &View, mut ready: Vec<&'a Key>, keep: usize) -> Vec<&'a Key> {
     let backups: Vec<Backup> = ready.iter().filter_map(|key| view.index.backups.summary(key)).cloned().collect();
-    let Some(newest) = backups.last() else { return Vec::new() };
+    let Some(newest) = backups.iter().rfind(|one| !is_future(one.time, view.now)) else { return Vec::new() };
     let verdicts = Policy::plain(Retention { last: keep, ..Retention::default() }).judge(&backups, newest);
     ready.retain(|key| verdicts.get(&*key.name).is_some_and(Vec::is_empty));
     ready

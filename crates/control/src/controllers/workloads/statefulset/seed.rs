@@ -145,8 +145,9 @@ pub fn replacement(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Seed>
     let mut points = Vec::new();
     for key in set.view.index.backups.of_replica(&set.object.key, ordinal) {
         points.extend(Point::of_set_backup(&key.namespace, &key.name, &SetBackup::of(set.view.at(key)?).ok()?));
+        points.last_mut().into_iter().for_each(|point| point.check_date(set.view.now));
         // Nothing speaks against this one, so the planner would take no older one.
-        if points.last().is_some_and(|point| !point.has_failed_drill() && has_all(point)) {
+        if points.last().is_some_and(|point| !point.has_failed_drill() && !point.is_misdated && has_all(point)) {
             break;
         }
     }
