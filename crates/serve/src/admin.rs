@@ -21,6 +21,7 @@ use crate::{Role, Server};
 
 pub mod backup;
 mod commands;
+mod duties;
 mod facts;
 mod findings;
 pub mod for_users;

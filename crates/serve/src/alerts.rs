@@ -32,6 +32,7 @@ pub(crate) const CANNOT_WRITE: &str = "CannotWrite";
 pub(crate) struct Rules {
     pub machine_name: fn(&Server) -> String,
     pub of_machine: fn(&Server) -> Vec<Problem>,
+    pub is_site_overdue: fn(&Server) -> bool,
     pub of_cluster: fn(&Server) -> Vec<Problem>,
 }
 

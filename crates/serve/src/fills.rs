@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use jiff::{SignedDuration, Timestamp};
 use stead_api::{Key, Object};
 use stead_apiserver::Reply;
 use stead_control::names::{CLAIM, POD, VOLUME};
@@ -19,11 +20,11 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use crate::Server;
-use crate::node::kubelet_api::{self, Reading};
+use crate::node::kubelet_api::{self, Probe, Reading};
 use crate::node::{events, usage};
 use crate::peers::routes::FILLS;
 
-const INTERVAL: Duration = Duration::from_secs(30);
+pub const INTERVAL: Duration = Duration::from_secs(30);
 /// Somebody who looks gets measurements this often, and waits a moment for them.
 const INTERVAL_MIN: Duration = Duration::from_secs(3);
 const VIEWER_WAIT: Duration = Duration::from_millis(300);
@@ -46,8 +47,20 @@ struct State {
     named_disks: BTreeMap<String, BTreeMap<String, Fill>>,
     /// The percent of each running sync that are done, by claim.
     syncs: BTreeMap<Key, u8>,
+    /// By node.
+    reports: BTreeMap<String, Report>,
     /// By uid.
     claims: BTreeMap<String, Tracked>,
+}
+
+/// What a node has last said of its health.
+#[derive(Clone)]
+pub struct Report {
+    pub received: Timestamp,
+    /// How far its clock is ahead at least, or behind.
+    pub skew: SignedDuration,
+    pub disks: BTreeMap<String, Probe>,
+    pub pods: BTreeMap<Key, Probe>,
 }
 
 #[derive(Default)]
@@ -72,7 +85,12 @@ impl Fills {
     }
 
     pub fn of_claim(&self, claim: &Object) -> Option<Fill> {
-        self.state().claims.get(&claim.meta.uid).map(|tracked| tracked.history.latest)
+        let is_current = |tracked: &&Tracked| tracked.seen.is_some_and(|seen| seen.elapsed() < INTERVAL * 2);
+        self.state().claims.get(&claim.meta.uid).filter(is_current).map(|tracked| tracked.history.latest)
+    }
+
+    pub fn reports(&self) -> BTreeMap<String, Report> {
+        self.state().reports.clone()
     }
 
     pub fn named_disks(&self) -> BTreeMap<String, BTreeMap<String, Fill>> {
@@ -95,13 +113,20 @@ pub async fn keep(server: Arc<Server>) {
     let fills = &server.fills;
     loop {
         let is_wanted = timeout(INTERVAL, fills.wanted.notified()).await.is_ok();
-        if !is_wanted && server.plane.head().store.snapshot.count(CLAIM) == 0 {
+        if !is_wanted && server.plane.head().store.snapshot.count(CLAIM) == 0 && server.machines.ways.load().is_empty()
+        {
+            fills.state().reports.clear();
             continue;
         }
         fills.state().begun = Some(Instant::now());
+        let asked = stead_io::clock::now();
         let readings = read_all(&server).await;
         let shared = Arc::clone(&server);
-        let responses = task::spawn_blocking(move || record(&shared, &readings)).await;
+        let responses = task::spawn_blocking(move || {
+            record_health(&shared, &readings, asked);
+            record(&shared, &readings)
+        })
+        .await;
         fills.collected.notify_waiters();
         for (claim, response) in responses.unwrap_or_default() {
             if !server.plane.is_following() {
@@ -117,7 +142,7 @@ async fn read_all(server: &Arc<Server>) -> BTreeMap<String, Reading> {
     let mut calls = tokio::task::JoinSet::new();
     for node in nodes {
         let server = Arc::clone(server);
-        calls.spawn(async move { Some((node.clone(), read(server, node).await?)) });
+        calls.spawn(async move { Some((node.clone(), timeout(INTERVAL, read(server, node)).await.ok()??)) });
     }
     calls.join_all().await.into_iter().flatten().collect()
 }
@@ -165,6 +190,30 @@ fn record(server: &Server, readings: &BTreeMap<String, Reading>) -> Vec<(Arc<Obj
     state.named_disks = readings.iter().map(|(node, reading)| (node.clone(), reading.named_disks.clone())).collect();
     state.syncs = syncs_in(objects, readings);
     responses
+}
+
+fn record_health(server: &Server, readings: &BTreeMap<String, Reading>, asked: Timestamp) {
+    let objects = &server.plane.head().store.snapshot;
+    let received = stead_io::clock::now().max(asked);
+    let mut state = server.fills.state();
+    for (node, reading) in readings {
+        let pods = objects.indexed(POD, &format!("spec.nodeName={node}"));
+        let report = Report {
+            received,
+            skew: reading.time.map(|time| time.duration_since(time.clamp(asked, received))).unwrap_or_default(),
+            disks: reading.disk_probes.clone(),
+            pods: pods
+                .filter_map(|pod| Some((pod.key.clone(), reading.pod_probes.get(&pod.meta.uid)?.clone())))
+                .collect(),
+        };
+        state.reports.insert(node.clone(), report);
+    }
+    // A node that is not ready has a finding, and its time begins anew when it is back.
+    state.reports.retain(|node, _| {
+        objects
+            .find(stead_control::names::NODE, "", node)
+            .is_some_and(|node| stead_control::facts::state::is_node_ready(&node.view()))
+    });
 }
 
 fn syncs_in(objects: &Snapshot, readings: &BTreeMap<String, Reading>) -> BTreeMap<Key, u8> {

@@ -87,6 +87,7 @@ struct Shared {
     listeners: RwLock<Vec<Listener>>,
     /// Why writes are impossible at the moment.
     outage: ArcSwapOption<String>,
+    commits: Arc<commit::Times>,
     /// The memory that was left for objects at the last step.
     room: Mutex<Option<Room>>,
     /// What the store takes on disk.
@@ -112,6 +113,7 @@ impl PlaneHandle {
             kinds: RwLock::new(BTreeMap::new()),
             listeners: RwLock::new(Vec::new()),
             outage: ArcSwapOption::empty(),
+            commits: Arc::default(),
             room: Mutex::new(None),
             disk_bytes: AtomicU64::new(disk_bytes),
             asking: Mutex::new(Asking::NotYet(Vec::new())),
@@ -155,7 +157,12 @@ impl PlaneHandle {
 
     /// The error if writes are impossible at the moment.
     pub fn outage(&self) -> Option<Arc<String>> {
-        self.shared.outage.load_full()
+        let lapse = || self.commits().lapse(stead_io::clock::now());
+        self.shared.outage.load_full().or_else(|| Some(Arc::new(format!("the store does not answer: {}", lapse()?))))
+    }
+
+    pub fn commits(&self) -> stead_control::duties::Duty {
+        self.shared.commits.duty()
     }
 
     /// The error if objects are rejected because of the memory limit.

@@ -28,6 +28,7 @@ pub fn text(server: &Server) -> String {
     volumes(&mut page, snapshot);
     nodes(&mut page, snapshot);
     disks(&mut page, server);
+    super::duties::metrics(&mut page, server);
     page.into_text()
 }
 

@@ -6,6 +6,7 @@ use stead_api::Object;
 use stead_backup_format::schedules;
 use stead_client::routes::network::PATH_BROKEN;
 use stead_client::routes::problems::Problem;
+use stead_control::duties::Duty;
 use stead_control::facts::state::is_node_ready;
 use stead_control::names::{NODE, VOLUME};
 use stead_io::etcd_status::MemberState;
@@ -16,6 +17,7 @@ use stead_kinds::persistentvolume::moves::{self, Move, MoveSpec};
 use stead_pki::validity::Validity;
 use stead_store::Snapshot;
 
+use super::duties::{self, Assigned};
 use super::facts;
 use crate::Server;
 use crate::alerts::{CANNOT_WRITE, Rules};
@@ -29,6 +31,7 @@ const ETCD_BYTES_MAX: u64 = 6 << 30;
 pub(crate) const RULES: Rules = Rules {
     machine_name: facts::own_name,
     of_machine,
+    is_site_overdue: duties::is_site_overdue,
     of_cluster: |server| [of_cluster(server), super::findings::as_problems(server)].concat(),
 };
 
@@ -71,6 +74,7 @@ fn of_machine(server: &Server) -> Vec<Problem> {
         );
     }
     all.extend(broken_paths(&own, &server.machines.paths.faults.load_full().unwrap_or_default()));
+    all.extend(duties::of_machine(server).iter().filter_map(Assigned::problem));
     // What an ordinary user's machine lacks is optional.
     for (topic, text) in super::notes(server).into_iter().filter(|(topic, _)| *topic != "rootless") {
         all.push(Problem::new("Note", &format!("{topic} on {own}"), text));
@@ -96,6 +100,8 @@ fn of_cluster(server: &Server) -> Vec<Problem> {
             all.push(Problem::new("AddressNotServed", &format!("address {address}"), text));
         }
     }
+    all.extend(duties::of_nodes(server).iter().filter_map(Assigned::problem));
+    all.extend(duties::faults_of_nodes(server));
     all.extend(of_objects(&server.plane.head().store.snapshot));
     all
 }
@@ -187,12 +193,13 @@ pub(super) fn is_failing(state: &Move) -> bool {
 }
 
 /// A certificate of a few days is late only in its last fifth.
+pub(super) fn renewal(Validity { from, until }: Validity) -> Duty {
+    let warning = EXPIRY_WARNING_SECONDS.min(until.duration_since(from).as_secs() / 5);
+    Duty { name: "renewal", last_success: Some(from), overdue_at: stead_control::facts::after(until, -warning) }
+}
+
 fn expiry(subject: &str, validity: Validity, advice: &str) -> Option<Problem> {
-    let until = validity.until.as_second();
-    let warning = EXPIRY_WARNING_SECONDS.min((until - validity.from.as_second()) / 5);
-    if stead_io::clock::now().as_second() < until - warning {
-        return None;
-    }
+    renewal(validity).lapse(stead_io::clock::now())?;
     let text = format!("the certificate is valid only until {}; {advice}", validity.until);
     Some(Problem::new("CertificateExpires", subject, text))
 }

@@ -121,7 +121,7 @@ impl Reporter {
         // Only a missing heartbeat can tell that the webhook is broken.
         let is_well = failure.is_none() && leader.is_some_and(|server| server.plane.outage().is_none());
         match &settings.heartbeat {
-            Some(target) if is_well => {
+            Some(target) if is_well && !leader.is_some_and(self.rules.is_site_overdue) => {
                 if self.heartbeats.have_rested(REPEAT_SECONDS) {
                     self.heartbeats.note(target.call(None), "the heartbeat fails");
                 }

@@ -4,6 +4,7 @@
 mod activity;
 mod background;
 mod cadvisor;
+mod disks;
 mod measure;
 mod metrics;
 pub mod port;
@@ -23,7 +24,7 @@ use stead_host::Host;
 use stead_host::usage::Usage;
 use stead_io::prometheus;
 use stead_json::{Value, json};
-pub use volume_stats::{Reading, is_plain_directory};
+pub use volume_stats::{Probe, Reading, is_plain_directory};
 
 use crate::Server;
 use crate::bodies::Out;
@@ -89,15 +90,18 @@ pub fn serve(server: &Arc<Server>, node: &str, path: &str, parts: &Parts) -> Res
 pub(crate) fn fills(server: &Server, node: &str) -> Option<Reading> {
     let host = server.hosts.get()?.get(node)?;
     let machine = Machine { server, host, node, activity: server.activities.get()?.get(node)? };
-    let disk = host.volumes_directory().ancestors().find_map(volume_stats::Space::of_disk);
-    let mut reading = Reading { disk: disk.map(volume_stats::Space::fill), ..Default::default() };
-    for disk in stead_host::named_disks::usable(&host.machine_directory()) {
-        reading.named_disks.extend(volume_stats::Space::of_disk(&disk.link()).map(|space| (disk.name, space.fill())));
-    }
+    let mut reading = Reading::default();
+    disks::add_to(&mut reading, &machine.activity.disks, host);
     for replica in stead_host::drbd::Replica::all(host) {
         reading.syncs.extend(replica.sync_percent().map(|percent| (replica.volume().to_owned(), percent)));
     }
-    for volume in machine.volumes().values().flatten() {
+    let groups = machine.volumes_by_group();
+    for (uid, latest) in groups.iter().filter(|(uid, _)| !uid.is_empty()) {
+        let probe = Probe::of(latest, |volumes| volumes.values().flatten().find_map(|volume| volume.refusal.clone()));
+        reading.pod_probes.insert(uid.clone(), probe);
+    }
+    reading.time = Some(stead_io::clock::now());
+    for volume in groups.values().flat_map(|group| &group.value).flat_map(|volumes| volumes.values().flatten()) {
         if let Some(claim) = &volume.claim {
             let fill = stead_safety::fill::Fill { is_bypassed: volume.is_bypassed, ..volume.space.fill() };
             reading.claims.insert(format!("{}/{}", claim.namespace, claim.name), fill);
@@ -156,10 +160,23 @@ impl Machine<'_> {
     }
 
     fn volumes(&self) -> Arc<volume_stats::Volumes> {
-        let snapshot = self.server.plane.head().store.snapshot.clone();
-        let host = Arc::clone(self.host);
-        let node = self.node.to_owned();
-        self.activity.volumes.latest(move || volume_stats::measure(&snapshot, &host, &node))
+        Arc::new(
+            self.volumes_by_group()
+                .into_values()
+                .filter_map(|group| group.value)
+                .flat_map(Arc::unwrap_or_clone)
+                .collect(),
+        )
+    }
+
+    fn volumes_by_group(&self) -> std::collections::BTreeMap<String, background::Latest<volume_stats::Volumes>> {
+        let snapshot = &self.server.plane.head().store.snapshot;
+        let wanted = volume_stats::groups(snapshot, self.node).into_iter().map(|(name, pods)| {
+            let snapshot = snapshot.clone();
+            let host = Arc::clone(self.host);
+            (name, move || volume_stats::measure(&snapshot, &host, &pods))
+        });
+        self.activity.volumes.latest(wanted.collect())
     }
 }
 

@@ -1,8 +1,12 @@
 //! Writes batches to the journal, on the caller's thread or on a second one. Whoever commits owns the journal.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::Scope;
 
+use jiff::Timestamp;
+use stead_control::duties::Duty;
 use stead_plane::Batch;
 use stead_plane::write_loop::Attempt;
 
@@ -10,7 +14,28 @@ use super::Input;
 use super::trim::QUIET;
 use crate::store::journal::Journal;
 
+const OVERDUE_AFTER_SECONDS: i64 = 30;
+
+/// Unix seconds, or 0.
+#[derive(Default)]
+pub(super) struct Times {
+    running_since: AtomicI64,
+    last_success: AtomicI64,
+}
+
+impl Times {
+    pub fn duty(&self) -> Duty {
+        let read = |time: &AtomicI64, later: i64| {
+            let second = Some(time.load(Ordering::Relaxed)).filter(|second| *second != 0)?;
+            Timestamp::from_second(second + later).ok()
+        };
+        let overdue_at = read(&self.running_since, OVERDUE_AFTER_SECONDS).unwrap_or(Timestamp::MAX);
+        Duty { name: "commit", last_success: read(&self.last_success, 0), overdue_at }
+    }
+}
+
 struct Writer {
+    times: Arc<Times>,
     journal: Box<dyn Journal>,
     last_error: Option<anyhow::Error>,
 }
@@ -18,6 +43,8 @@ struct Writer {
 impl Writer {
     fn commit(&mut self, batch: Box<Batch>, attempt: Attempt) -> Input {
         let journal = &mut *self.journal;
+        let begun = stead_io::clock::now().as_second();
+        self.times.running_since.store(begun, Ordering::Relaxed);
         let outcome = match (attempt, self.last_error.take()) {
             _ if !journal.is_needed_for(&batch) => Ok(()),
             // A store that was opened on a read-only disk says first only that it is closed.
@@ -25,6 +52,10 @@ impl Writer {
             (Attempt::WithReserve, Some(error)) => commit_with_reserve(journal, &batch, error),
             _ => journal.reopen().and_then(|()| journal.commit(&batch)),
         };
+        self.times.running_since.store(0, Ordering::Relaxed);
+        if outcome.is_ok() && batch.has_writes() {
+            self.times.last_success.store(begun, Ordering::Relaxed);
+        }
         match outcome {
             Ok(()) => Input::Committed(batch),
             Err(error) => {
@@ -51,7 +82,7 @@ pub(super) struct Committer {
 }
 
 impl Committer {
-    pub fn start<'a>(scope: &'a Scope<'a, '_>, journal: Box<dyn Journal>) -> Committer {
+    pub fn start<'a>(scope: &'a Scope<'a, '_>, journal: Box<dyn Journal>, times: Arc<Times>) -> Committer {
         let (to_thread, commits) = sync_channel::<(Writer, Box<Batch>, Attempt)>(1);
         let (outcomes, from_thread) = sync_channel(1);
         let work = move || {
@@ -68,7 +99,7 @@ impl Committer {
             .name("commit".into())
             .spawn_scoped(scope, work)
             .expect("the server has just started other threads");
-        Committer { writer: Some(Writer { journal, last_error: None }), to_thread, from_thread }
+        Committer { writer: Some(Writer { times, journal, last_error: None }), to_thread, from_thread }
     }
 
     /// Returns the outcome, unless the commit goes on in the background.

@@ -64,7 +64,7 @@ pub(super) fn run(start: Start, is_first_durable: bool, inbox: &mut Inbox, share
     std::thread::scope(|scope| {
         let mut driver = Driver {
             write_loop: WriteLoop::committing_first_batch(start.plane),
-            committer: Committer::start(scope, start.journal),
+            committer: Committer::start(scope, start.journal, std::sync::Arc::clone(&shared.commits)),
             shared,
             keys: start.keys,
             memory: Memory::new(start.runs_pods),

@@ -8,7 +8,7 @@ use stead_io::prometheus::{Labels, Page, Samples, labels};
 use stead_node::action::{Action, Container, ContainerState, Observation, ProbeKind, ProbeResult};
 use stead_store::Snapshot;
 
-use super::background::Background;
+use super::background::Separate;
 use super::volume_stats::Volumes;
 use crate::metrics::Histogram;
 
@@ -17,7 +17,8 @@ const MOUNT: &str = "volume_mount";
 #[derive(Default)]
 pub struct Activity {
     counts: Mutex<Counts>,
-    pub(super) volumes: Background<Volumes>,
+    pub(super) volumes: Separate<Volumes>,
+    pub(super) disks: Separate<super::disks::Disk>,
     pub(super) summary: super::summary::Memory,
 }
 

@@ -3,22 +3,29 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirEntry, read_dir};
 use std::path::Path;
+use std::sync::Arc;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use stead_api::quantity::Quantity;
 use stead_api::{Key, Object};
+use stead_control::facts::list;
 use stead_control::names::{CLAIM, POD, VOLUME};
 use stead_file_tree::usage::DiskUsage;
 use stead_host::Host;
 use stead_io::prometheus::{Samples, labels};
 use stead_json::{Value, json};
-use stead_kinds::persistentvolume::{is_reserved_for, replicas};
+use stead_kinds::persistentvolume::directory::bound_to;
+use stead_kinds::persistentvolume::{ENFORCE_SIZE, is_reserved_for, replicas};
 use stead_safety::fill::Fill;
 use stead_store::Snapshot;
 
+use super::background::Latest;
+
 /// Those that ext4 reserves, and the directories of `subPath`.
 const EMPTY_INODES_MAX: u64 = 16;
+const FREE_PERCENT_MIN: u64 = 3;
+const FREE_BYTES_MIN: u64 = 2 << 20;
 
 /// A file system, and what is used of it by everybody or by one directory.
 #[derive(Clone, Copy, Default)]
@@ -81,9 +88,35 @@ pub struct Reading {
     pub syncs: BTreeMap<String, u8>,
     /// By `NAMESPACE/NAME`.
     pub claims: BTreeMap<String, Fill>,
+    /// The date of its machine.
+    pub time: Option<Timestamp>,
+    #[serde(default)]
+    pub disk_probes: BTreeMap<String, Probe>,
+    /// By the uid of each pod with claims.
+    #[serde(default)]
+    pub pod_probes: BTreeMap<String, Probe>,
 }
 
+/// How the last test of a disk or of a pod's claims has gone.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Probe {
+    /// When the last one has ended.
+    pub time: Option<Timestamp>,
+    pub hangs: bool,
+    /// Why it takes no writes.
+    pub refusal: Option<String>,
+}
+
+impl Probe {
+    pub(super) fn of<T>(latest: &Latest<T>, refusal: impl FnOnce(&T) -> Option<String>) -> Probe {
+        Probe { time: latest.time, hangs: latest.value.is_none(), refusal: latest.value.as_deref().and_then(refusal) }
+    }
+}
+
+#[derive(Clone)]
 pub struct VolumeUse {
+    /// Why it takes no writes.
+    pub refusal: Option<String>,
     pub name: String,
     pub claim: Option<Key>,
     /// Whether it is part of the pod's ephemeral storage.
@@ -117,16 +150,24 @@ pub fn metrics(volumes: &Volumes) -> String {
     samples.into_text()
 }
 
-pub fn measure(snapshot: &Snapshot, host: &Host, node: &str) -> Volumes {
-    let mut found = Volumes::new();
-    // Several pods may have the same claim.
-    let mut claims = BTreeMap::new();
+/// The running pods of a node, in groups that are measured apart: one for each pod with claims, and one for the others.
+pub fn groups(snapshot: &Snapshot, node: &str) -> BTreeMap<String, Vec<Arc<Object>>> {
+    let mut groups = BTreeMap::<String, Vec<_>>::new();
     for pod in snapshot
         .indexed(POD, &format!("spec.nodeName={node}"))
         .filter(|pod| pod.field("status.phase") == Some("Running"))
     {
+        let has_claims = !bound_to(&pod.value(), |key| snapshot.get(key)).is_empty();
+        groups.entry(if has_claims { pod.meta.uid.clone() } else { String::new() }).or_default().push(Arc::clone(pod));
+    }
+    groups
+}
+
+pub fn measure(snapshot: &Snapshot, host: &Host, pods: &[Arc<Object>]) -> Volumes {
+    let mut found = Volumes::new();
+    for pod in pods {
         let paths = host.volumes_of(&pod.meta.uid).unwrap_or_default();
-        for volume in stead_control::facts::list(&pod.value()["spec"]["volumes"]) {
+        for volume in list(&pod.value()["spec"]["volumes"]) {
             let name = volume["name"].as_str().unwrap_or_default();
             let Some(path) = paths.get(name) else { continue };
             let own = volume.get("ephemeral").map(|_| format!("{}-{name}", &*pod.key.name));
@@ -136,19 +177,23 @@ pub fn measure(snapshot: &Snapshot, host: &Host, node: &str) -> Volumes {
                 .iter()
                 .any(|kind| volume[*kind].is_object());
             let space = match claim {
-                Some(claim) => *claims.entry(&claim.key).or_insert_with(|| of_claim(snapshot, claim, path)),
+                Some(claim) => of_claim(snapshot, claim, path),
                 None if is_of_pod => Space::of_directory(path),
                 None => None,
             };
             let Some(space) = space else { continue };
             let is_ephemeral =
                 volume.get("emptyDir").is_some_and(|empty| empty["medium"].as_str().is_none_or(str::is_empty));
+            let refusal = claim
+                .filter(|_| is_written(&pod.value(), volume))
+                .and_then(|claim| refusal(snapshot, claim, path, &space));
             let claim = claim.map(|claim| claim.key.clone());
             found.entry(pod.meta.uid.clone()).or_default().push(VolumeUse {
                 name: name.into(),
                 claim,
                 is_ephemeral,
                 space,
+                refusal,
                 is_bypassed: false,
                 is_empty: space.used.inodes <= EMPTY_INODES_MAX && has_no_files(path),
             });
@@ -162,6 +207,30 @@ pub fn measure(snapshot: &Snapshot, host: &Host, node: &str) -> Volumes {
         }
     }
     found
+}
+
+fn is_written(pod: &Value, volume: &Value) -> bool {
+    let mut mounts = list(&pod["spec"]["containers"]).iter().flat_map(|container| list(&container["volumeMounts"]));
+    volume["persistentVolumeClaim"]["readOnly"] != true
+        && mounts.any(|one| one["name"] == volume["name"] && one["readOnly"] != true)
+}
+
+/// The test of its disk speaks for a plain directory, unless that has a limit of its own.
+fn refusal(snapshot: &Snapshot, claim: &Object, path: &Path, space: &Space) -> Option<String> {
+    let volume = snapshot.find(VOLUME, "", claim.value()["spec"]["volumeName"].as_str()?)?;
+    let name = &claim.key.name;
+    if is_plain_directory(volume) {
+        // Metadata counts against the limit too, so writes fail before all of it is used.
+        let least = (space.capacity / 100 * FREE_PERCENT_MIN).max(FREE_BYTES_MIN.min(space.capacity / 5));
+        let is_full =
+            volume.meta.annotation(ENFORCE_SIZE).is_some() && space.capacity.saturating_sub(space.used.bytes) < least;
+        return is_full.then(|| format!("claim {name} is full"));
+    }
+    let spec = &volume.value()["spec"];
+    let is_read_only = list(&spec["mountOptions"]).contains(&json!("ro"))
+        || spec["accessModes"] == json!(["ReadOnlyMany"])
+        || spec.as_object()?.values().any(|source| source["readOnly"] == true);
+    if is_read_only { None } else { super::disks::refusal_of(path, &[]).map(|why| format!("claim {name}: {why}")) }
 }
 
 /// Whether it has at most empty directories.
