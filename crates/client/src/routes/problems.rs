@@ -11,6 +11,29 @@ pub struct Problem {
     pub text: String,
 }
 
+/// In a message, the output or the command of a user's program follows these words.
+const BEFORE_OUTPUT: [&str; 11] = [
+    "probe failed",
+    "probe errored",
+    "probe warning",
+    "failed in pod ",
+    "ook (",
+    "ook failed",
+    "command \"",
+    "command [",
+    "command \\",
+    "exec: ",
+    "the log of ",
+];
+
+/// The part of a message before a program's output, if it has any. Such output may have a password.
+pub fn before_output(message: &str) -> Option<&str> {
+    let (start, words) = BEFORE_OUTPUT.iter().filter_map(|words| Some((message.find(words)?, words))).min()?;
+    let end = start + words.len();
+    let names_pod = words.ends_with("pod ") || words.ends_with("of ");
+    Some(&message[..end + message[end..].find(char::is_whitespace).filter(|_| names_pod).unwrap_or(0)])
+}
+
 impl Problem {
     pub fn new(name: &str, subject: &str, text: impl Into<String>) -> Problem {
         Problem { name: name.into(), namespace: String::new(), subject: subject.into(), text: text.into() }

@@ -7,11 +7,12 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use stead_client::routes::problems::Problem;
+use stead_client::routes::problems::{Problem, before_output};
 
 const OF_NAMESPACE_MAX: usize = 10;
 const OF_TENANTS_MAX: usize = 100;
 const OF_SITE_MAX: usize = 100;
+const LATE_SECONDS: i64 = 180;
 const TEXT_BYTES_MAX: usize = 500;
 /// After a burst, problems in namespaces cause one message in this time.
 const TENANT_MESSAGE_SECONDS: i64 = 900;
@@ -50,10 +51,19 @@ pub struct Ledger {
 
 impl Entry {
     pub fn new(mut problem: Problem, since: i64, state: State) -> Entry {
+        if let Some(start) = before_output(&problem.text) {
+            problem.text = format!("{start} … `stead status` has the rest");
+        }
         while problem.text.len() > TEXT_BYTES_MAX {
             problem.text.pop();
         }
         Entry { problem, since, state, gone_since: None }
+    }
+
+    /// When the problem began or ended, if the receiver hears of that much later than it should.
+    pub fn delayed_since(&self, now: i64, after: i64) -> Option<i64> {
+        let time = if self.state == State::Ended { self.gone_since? } else { self.since };
+        (self.is_news() && now > time + after + LATE_SECONDS).then_some(time)
     }
 
     pub fn is_news(&self) -> bool {
@@ -76,7 +86,10 @@ impl Ledger {
     /// Takes all problems that there are now.
     pub fn observe(&mut self, now: i64, after: i64, problems: Vec<Problem>) {
         let mut present = self.within_limits(problems);
+        // The clock may have been set back.
+        self.refilled_at = self.refilled_at.min(now + (TENANT_MESSAGE_BURST + 1) * TENANT_MESSAGE_SECONDS);
         for (key, entry) in &mut self.entries {
+            entry.since = entry.since.min(now);
             if let Some(problem) = present.remove(key) {
                 entry.gone_since = None;
                 // The text of what was told stays, so that a changing number in it causes no writes.

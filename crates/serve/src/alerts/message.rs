@@ -15,7 +15,16 @@ const TEST_VALID_SECONDS: i64 = 300;
 
 /// `group` names the ledger that the entries are of.
 pub fn of(settings: &Settings, group: &str, entries: &[&Entry], now: i64) -> Body {
-    render(settings, group, entries, now, VALID_SECONDS)
+    let dated = Vec::from_iter(entries.iter().map(|entry| with_delay(entry, now, settings.after_seconds)));
+    render(settings, group, &Vec::from_iter(&dated), now, VALID_SECONDS)
+}
+
+fn with_delay(entry: &Entry, now: i64, after: i64) -> Entry {
+    let mut dated = entry.clone();
+    if let Some(since) = entry.delayed_since(now, after) {
+        dated.problem.text += &format!(" (this message is late: it tells of {})", time(since));
+    }
+    dated
 }
 
 pub fn test(settings: &Settings, machine: &str, now: i64) -> Body {
@@ -90,6 +99,16 @@ fn notification(cluster: &str, group: &str, entries: &[&Entry], now: i64) -> Val
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_alert_has_no_output_of_a_program_and_says_when_it_is_late() {
+        let entry = Entry::new(Problem::new("SetBackup", "db", "check failed in pod db-0: sesame"), 0, State::Due);
+        assert_eq!(
+            with_delay(&entry, 130, 120).problem.text,
+            "check failed in pod db-0: … `stead status` has the rest"
+        );
+        assert!(with_delay(&entry, 3600, 120).problem.text.ends_with("late: it tells of 1970-01-01T00:00:00Z)"));
+    }
 
     #[test]
     fn a_tenants_text_stays_within_its_line_and_a_message_is_short() {

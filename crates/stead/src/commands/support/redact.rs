@@ -43,8 +43,6 @@ pub struct Redactor {
     known: BTreeMap<[u8; SECRET_BYTES_MIN], BTreeSet<String>>,
     /// The first group of each is removed.
     patterns: Vec<Regex>,
-    /// What follows this in a message is a command of a pod, or its output.
-    before_output: Regex,
 }
 
 impl Redactor {
@@ -64,10 +62,7 @@ impl Redactor {
         ] {
             patterns.push(Regex::new(pattern)?);
         }
-        let before_output = Regex::new(
-            r#"probe (?:failed|errored|warning)|failed in pod \S+|[Hh]ook (?:\(|failed)|command ["\[\\]|exec: "#,
-        )?;
-        Ok(Redactor { known: BTreeMap::new(), patterns, before_output })
+        Ok(Redactor { known: BTreeMap::new(), patterns })
     }
 
     fn learn(&mut self, value: &str, bytes_min: usize) {
@@ -140,8 +135,8 @@ impl Redactor {
     }
 
     fn without_output(&self, message: &str) -> String {
-        match self.before_output.find(message) {
-            Some(found) => format!("{} {REMOVED}", &message[..found.end()]),
+        match stead_client::routes::problems::before_output(message) {
+            Some(start) => format!("{start} {REMOVED}"),
             None => message.into(),
         }
     }
@@ -188,9 +183,11 @@ impl Redactor {
             }
             Value::Object(fields) => {
                 fields.shift_remove("managedFields");
+                let is_of_hook =
+                    fields.get("type").is_some_and(|kind| text(kind).starts_with(stead_kinds::pod::hook::PREFIX));
                 for (key, field) in fields {
                     // A container writes its termination message itself.
-                    if name == "terminated" && key == "message" {
+                    if (is_of_hook || name == "terminated") && key == "message" {
                         remove_strings(field)
                     } else {
                         self.field(key, field)
@@ -238,7 +235,7 @@ mod tests {
             "spec": {"unheardOf": "XX", "mountOptions": ["XX"], "containers": [{"image": "postgres:17", "args": ["XX"],
                 "env": [{"name": "A", "value": "XX"}], "resources": {"limits": {"memory": "1Gi"}},
                 "livenessProbe": {"httpGet": {"path": "/XX", "httpHeaders": [{"value": "XX"}]}}}]},
-            "status": {"terminated": {"reason": "OOMKilled", "message": "XX"}, "message": "Liveness probe failed: a\nXX"}});
+            "status": {"conditions": [{"type": "hook.stead.local/check", "message": "XX"}], "terminated": {"reason": "OOMKilled", "message": "XX"}, "message": "Liveness probe failed: a\nXX"}});
         Redactor::new().unwrap().object(&mut object);
         let text = object.to_string();
         assert!(!text.contains("XX"), "{text}");
