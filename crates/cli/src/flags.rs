@@ -213,6 +213,9 @@ pub struct Status {
     /// Print the status again whenever it has changed
     #[arg(long, short)]
     pub watch: bool,
+    /// Show each pod, backup and machine, as it does without a terminal
+    #[arg(long)]
+    pub details: bool,
     /// Exit with 1 if there is any problem
     #[arg(long, conflicts_with = "watch")]
     pub check: bool,

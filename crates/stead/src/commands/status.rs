@@ -3,6 +3,7 @@
 pub mod ordinals;
 pub mod report;
 pub mod safety;
+mod summary;
 pub mod volumes;
 
 use std::io::{IsTerminal, Write};
@@ -35,7 +36,7 @@ pub fn run(asked: &flags::Status) -> Result<()> {
     let count = match asked.output {
         Some(Output::Json) => report::run(data_dir)?,
         None => {
-            let picture = picture(data_dir)?;
+            let picture = picture(asked)?;
             tell!("{}", picture.text);
             picture.problems
         }
@@ -91,7 +92,7 @@ fn watch(asked: &flags::Status) {
                     .concat(),
             )
         } else {
-            let text = picture(data_dir).map_or_else(|error| error.to_string(), |picture| picture.text);
+            let text = picture(asked).map_or_else(|error| error.to_string(), |picture| picture.text);
             (format!("{text}\n"), text.split_once('\n').map_or(text.as_str(), |(_, rest)| rest).to_owned())
         };
         let clear = if redraws { "\x1b[H\x1b[J" } else { "" };
@@ -123,7 +124,8 @@ fn pod_lines(namespace: &str, mut pods: Vec<Ordinal>, lines: &mut Vec<String>) {
     }
 }
 
-fn picture(data_dir: &Path) -> Result<Picture> {
+fn picture(asked: &flags::Status) -> Result<Picture> {
+    let data_dir = &asked.cluster.data_dir;
     let client = Client::new(data_dir);
     let mut lines = Vec::new();
     if !client.is_up() {
@@ -143,6 +145,12 @@ fn picture(data_dir: &Path) -> Result<Picture> {
     if own.is_waiting {
         lines.push(format!("stead     pid {}, {}", own.pid, own.trouble.as_deref().unwrap_or_default()));
         return Ok(Picture::new(lines, &own, 0));
+    }
+    if let Ok(terminal) = rustix::termios::tcgetwinsize(std::io::stdout())
+        && !asked.details
+        && own.node.is_none()
+    {
+        return summary::picture(client, &own, usize::from(terminal.ws_col).clamp(80, 120));
     }
     lines.push(format!("stead     up {} at {}, pid {}, {} MB", own.uptime, own.server, own.pid, own.memory_megabytes));
     lines.push(format!("data      {}", data_dir.display()));
@@ -201,7 +209,7 @@ fn picture(data_dir: &Path) -> Result<Picture> {
     // The lines of the schedules have told these.
     let told: Vec<&str> = own.backups.iter().filter_map(|one| one.trouble.as_deref()).collect();
     findings.retain(|one| !one.kind.contains("Backup") || !told.iter().any(|why| one.what.ends_with(why)));
-    lines.extend(super::why::lines(&findings));
+    lines.extend(super::why::sentences(&findings).iter().map(|line| format!("problem   {line}")));
     Ok(Picture::new(lines, &own, finding_count))
 }
 

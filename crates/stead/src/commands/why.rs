@@ -30,10 +30,10 @@ fn printable(text: &str) -> String {
     text.replace(char::is_control, " ")
 }
 
-pub fn lines(all: &[Finding]) -> Vec<String> {
+pub fn sentences(all: &[Finding]) -> Vec<String> {
     let shown = shown(all);
     let sentences = shown.iter().map(|&index| format!("{}; {}", cause(&all[index]), printable(&all[index].next)));
-    sentences.chain(omitted(all.len() - shown.len())).map(|line| format!("problem   {line}")).collect()
+    sentences.chain(omitted(all.len() - shown.len())).collect()
 }
 
 /// The indices of the first findings of each workload.

@@ -30,6 +30,12 @@ fn protect(cluster: &Cluster) {
     cluster.stead("protect sts/db --keep 9 --check 'test -s /data/owners'").ok();
     cluster.eventually("stead status --data-dir data | grep 'a restore was proven .* ago and took'");
     cluster.stead("status").says("default/db survives a restart, a mistaken delete (loses");
+    let screen = cluster.sh("script -qec 'stead status --data-dir data' /dev/null").says("IF DELETED");
+    assert!(
+        screen.lines().any(|row| row.contains("sts/db ") && row.contains(" min ") && row.contains("proven")),
+        "{screen}"
+    );
+    cluster.sh("script -qec 'stead status --details --data-dir data' /dev/null").says("default/db-0");
     cluster.stead("volume list -o json").says("FromCopy");
     cluster.stead("backup --drill default/mine").ok();
     cluster.stead("protect sts/db --schedule @weekly").ok();

@@ -57,6 +57,12 @@ pub fn of_claims(data_dir: &Path) -> Result<Vec<Volume>> {
         .collect())
 }
 
+/// The claims that move, have replicas or are being restored, each with its state.
+pub fn notable(data_dir: &Path) -> Result<Vec<(String, String)>> {
+    let all = of_claims(data_dir)?.into_iter().filter(|volume| volume.is_notable).take(CLAIMS_NAMED_MAX);
+    Ok(all.map(|volume| (format!("{}/{}", volume.namespace, volume.claim), volume.state)).collect())
+}
+
 /// By namespace.
 pub fn complete_backups(client: Client) -> Result<BTreeMap<String, Vec<BackupStatus>>> {
     let mut all: BTreeMap<String, Vec<BackupStatus>> = BTreeMap::new();
