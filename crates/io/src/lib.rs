@@ -12,6 +12,7 @@ pub mod logging;
 pub mod prometheus;
 pub mod random;
 pub mod settings;
+pub mod stall;
 pub mod task;
 pub mod tls_client;
 pub mod tree;
