@@ -2,10 +2,14 @@
 //! system.
 //!
 //! Guarantees: if a line cannot be written, for instance because the disk is full, it is lost and nothing stops.
+//! Nor does a log that hangs stop anything.
+
+mod queue;
 
 use std::fmt::{self, Display};
 use std::io::Write;
 use std::str::FromStr;
+use std::sync::{Arc, OnceLock};
 
 use jiff::Timestamp;
 use stead_json::{Map, Value};
@@ -17,6 +21,8 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
+
+use self::queue::Queue;
 
 /// The prefix of the log targets of Stead's own crates.
 const OWN: &str = "stead";
@@ -62,10 +68,34 @@ impl FromStr for Format {
     }
 }
 
+static QUEUE: OnceLock<Option<Arc<Queue>>> = OnceLock::new();
+
+/// Standard error. Each write has to be a whole line.
+pub struct Log;
+
+impl Write for Log {
+    fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
+        match QUEUE.get() {
+            Some(Some(queue)) => queue.push(line),
+            _ => std::io::stderr().write_all(line)?,
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Leaves the writing to a thread. [`start`] is too early for that: a process with threads enters no user namespace.
+pub(crate) fn start_thread() {
+    QUEUE.get_or_init(|| Queue::start(std::io::stderr()).ok());
+}
+
 /// Starts to log this process's events and panics.
 pub fn start(options: Options) {
     // A second call in one process changes nothing.
-    let _ = tracing::dispatcher::set_global_default(subscriber(options, std::io::stderr));
+    let _ = tracing::dispatcher::set_global_default(subscriber(options, || Log));
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();
         let what = panic.to_string().replace('\n', " ");
@@ -150,7 +180,6 @@ pub fn fail(error: &anyhow::Error) {
 #[cfg(test)]
 mod tests {
     use std::fs::{self, File};
-    use std::sync::Arc;
 
     use super::*;
 

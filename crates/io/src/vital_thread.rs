@@ -10,6 +10,8 @@ use std::thread::{Builder, JoinHandle};
 const PANIC_STATUS: i32 = 101;
 
 pub fn spawn(name: &'static str, work: impl FnOnce() + Send + 'static) -> std::io::Result<JoinHandle<()>> {
+    // Such a thread must not hang with the disk of the log.
+    crate::logging::start_thread();
     Builder::new().name(name.into()).spawn(move || {
         if catch_unwind(AssertUnwindSafe(work)).is_err() {
             tracing::error!("the server exits, because it cannot work without its thread {name}");
