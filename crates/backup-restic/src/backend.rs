@@ -3,11 +3,13 @@
 //! `rustic_backend` would bring a second HTTP client and a second library for cryptography.
 
 mod bucket;
+mod deadline;
 mod directory;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
@@ -22,6 +24,8 @@ pub const LOCKS: &str = "locks";
 /// Beyond this, each tree takes a request of its own.
 const CACHE_BYTES_MAX: usize = 64 << 20;
 const LISTINGS_MAX: usize = 100;
+/// How long an operation on a directory may be without progress.
+pub const STALL_MAX: Duration = Duration::from_secs(120);
 
 /// [`Kind::of`] has to know the errors: a missing file must not look like an outage, nor the reverse.
 trait Files: Send + Sync {
@@ -53,10 +57,22 @@ pub fn path_in(directory: &str, id: &Id) -> String {
     format!("{directory}/{}", id.to_hex().as_str())
 }
 
+/// The name of the storage for [`stead_io::stall`]. A bucket is never stuck, because its sockets have timeouts.
+pub fn part_of(location: &Location) -> String {
+    match location {
+        Location::Directory(path) => format!("the directory {}", path.display()),
+        Location::Bucket(_) => "the bucket".into(),
+    }
+}
+
 impl Backend {
     pub fn new(location: &Location) -> Result<Backend> {
         let files: Box<dyn Files> = match location {
-            Location::Directory(path) => Box::new(directory::Directory(path.clone())),
+            Location::Directory(path) => Box::new(deadline::Deadline {
+                directory: Arc::new(directory::Directory(path.clone())),
+                part: part_of(location),
+                limit: STALL_MAX,
+            }),
             Location::Bucket(access) => Box::new(bucket::Bucket::new(access)?),
         };
         Ok(Backend { files, tree_packs: Mutex::default() })

@@ -1,20 +1,32 @@
 //! The process of one task. Its memory, its threads and its panics stay out of the server, and it can be stopped at any
-//! moment.
+//! moment. One that is stuck in the kernel outlives its task, and until it ends, its repository gets no other.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use stead_io::channel::{Channel, Watcher};
+use stead_io::stall;
 
+use crate::backend::{STALL_MAX, part_of};
 use crate::failure::Failure;
 use crate::{Access, Backup, Task};
 
 /// The binary's first argument.
 pub const COMMAND: &str = "repository-task";
+const KILL_WAIT: Duration = Duration::from_secs(1);
+
+#[derive(Serialize, Deserialize)]
+struct Answer<T> {
+    outcome: Result<T, Failure>,
+    /// Whether an operation on the repository was given up and has not returned.
+    is_stuck: bool,
+}
 
 /// Carries out tasks in the repository that an [`Access`] leads to.
 pub trait Run {
@@ -29,6 +41,9 @@ pub trait Run {
 
 impl Run for Access {
     fn run<T: DeserializeOwned>(&self, task: &Task, watcher: Watcher) -> Result<T> {
+        let context = || format!("repository {}", self.url);
+        let storage = part_of(&self.location);
+        stall::require(&storage).with_context(context)?;
         let (near, far) = UnixStream::pair()?;
         let channel = Channel::new(near)?;
         let mut worker = Command::new("/proc/self/exe")
@@ -37,9 +52,15 @@ impl Run for Access {
             .stdin(OwnedFd::from(far))
             .stdout(Stdio::null())
             .spawn()?;
-        let outcome = channel.call::<Result<T, Failure>>(&(self, task), watcher).and_then(|outcome| Ok(outcome?));
-        let _ = worker.kill().and_then(|()| worker.wait());
-        outcome.with_context(|| format!("repository {}", self.url))
+        let answer = channel.call::<Answer<T>>(&(self, task), watcher);
+        let _ = worker.kill();
+        let _ = if answer.as_ref().is_ok_and(|answer| answer.is_stuck) {
+            stall::within(&storage, KILL_WAIT, move || worker.wait())
+        } else {
+            // It may be waiting for the disk of a volume, which says nothing about the repository.
+            stall::within(&format!("process {}", worker.id()), STALL_MAX, move || worker.wait())
+        };
+        answer.and_then(|answer| Ok(answer.outcome?)).with_context(context)
     }
 }
 
@@ -49,8 +70,9 @@ pub fn main() -> Result<()> {
     // A task can be repeated, so the kernel should kill it rather than a database. It has inherited the server's score.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     let channel = Channel::new(std::io::stdin().as_fd().try_clone_to_owned()?.into())?;
-    let (access, task) = channel.frame()?.message()?;
+    let (access, task): (Access, Task) = channel.frame()?.message()?;
     // The parent may have died before the signal was set.
     channel.require_peer()?;
-    channel.answer(Ok(crate::tasks::perform(&access, task, channel.meter()).map_err(|error| Failure::of(&error))))
+    let outcome = crate::tasks::perform(&access, task, channel.meter()).map_err(|error| Failure::of(&error));
+    channel.answer(Ok(Answer { outcome, is_stuck: stall::require(&part_of(&access.location)).is_err() }))
 }

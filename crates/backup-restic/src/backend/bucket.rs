@@ -30,6 +30,8 @@ use crate::failure::Kind;
 
 /// The pause doubles with each attempt, which makes 51 seconds in all.
 const ATTEMPTS_MAX: u32 = 10;
+/// Each of these takes up to a minute, in which the task keeps those of other repositories waiting.
+const TIMEOUTS_MAX: u32 = 3;
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 /// restic's packs have 128 MiB at most.
 const ANSWER_BYTES_MAX: u64 = 1 << 30;
@@ -130,6 +132,7 @@ impl Bucket {
     fn exchange(&self, call: &Call) -> Result<Response<Vec<u8>>> {
         let known_route = || self.route.lock().unwrap_or_else(PoisonError::into_inner);
         let mut attempt = 0;
+        let mut timeouts = 0;
         loop {
             attempt += 1;
             let route = known_route().clone();
@@ -144,6 +147,7 @@ impl Bucket {
                     refusal.error()
                 }
                 Err(error) => {
+                    timeouts += u32::from(matches!(error, ureq::Error::Timeout(_)));
                     // rustls reports a refused certificate or handshake as invalid data.
                     let is_of_tls =
                         matches!(&error, ureq::Error::Io(cause) if cause.kind() == std::io::ErrorKind::InvalidData);
@@ -151,7 +155,7 @@ impl Bucket {
                     kind.error(stead_host::describe_error(&error))
                 }
             };
-            if Kind::of(&error) != Kind::Transient || attempt == ATTEMPTS_MAX {
+            if Kind::of(&error) != Kind::Transient || attempt == ATTEMPTS_MAX || timeouts == TIMEOUTS_MAX {
                 return Err(error);
             }
             std::thread::sleep(FIRST_PAUSE * (1 << (attempt - 1)));
