@@ -142,6 +142,17 @@ impl Channel {
         self.send(&outcome.map_err(|error| format!("{error:#}")))
     }
 
+    /// Returns a function with which another thread sends a last message and closes the connection.
+    pub fn closer<M: Serialize>(&self) -> impl FnOnce(M) + Send + use<M> {
+        let shared = Arc::clone(&self.shared);
+        move |message| {
+            if let Ok(json) = serde_json::to_vec(&message) {
+                let _ = shared.write(MESSAGE, &json);
+            }
+            shared.close();
+        }
+    }
+
     /// `None` if nothing has come in this time.
     pub fn frame_within(&self, wait: Duration) -> Result<Option<Frame>> {
         match self.frames.recv_timeout(wait) {

@@ -10,10 +10,12 @@ mod version1;
 use std::collections::BTreeMap;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Result;
 use stead_control::names::REPOSITORY;
 use stead_io::channel::{Channel, Frame, Progress};
+use stead_io::stall::{self, Stuck};
 use stead_transfer::jobs::{cluster_backup, opening};
 use stead_transfer::protocol::{Answer, Order};
 
@@ -24,6 +26,9 @@ pub(crate) use self::snapshots::Reservations;
 use crate::session::{Route, failure_of, greet};
 use crate::{Server, host, refill, runner};
 
+/// How long an order may wait for a disk. The sync of a file system shows no progress, and may have gigabytes to write.
+const STALL_MAX: Duration = Duration::from_secs(600);
+
 pub fn serve_session(server: &Arc<dyn Server>, route: Route, socket: UnixStream) -> Result<()> {
     let channel = match route {
         Route::Transfers => greet(socket)?,
@@ -32,7 +37,7 @@ pub fn serve_session(server: &Arc<dyn Server>, route: Route, socket: UnixStream)
     };
     let mut machine = Machine::new(server, &channel);
     while let Ok(frame) = machine.next_order() {
-        let outcome = frame.message().and_then(|order| machine.perform(order));
+        let outcome = frame.message().and_then(|order| machine.perform_with_deadline(order));
         channel.send(&outcome.map_err(|error| failure_of(&error)))?;
     }
     Ok(())
@@ -44,6 +49,8 @@ struct Machine<'a> {
     copier: Copier<'a>,
     mover: Mover<'a>,
     restorer: Restorer<'a>,
+    /// What this session copies from, for [`stall`].
+    part: String,
 }
 
 impl<'a> Machine<'a> {
@@ -54,6 +61,7 @@ impl<'a> Machine<'a> {
             copier: Copier::new(&**server),
             mover: Mover::new(&**server, channel),
             restorer: Restorer::new(&**server, channel),
+            part: "a disk with volumes".into(),
         }
     }
 
@@ -72,6 +80,29 @@ impl<'a> Machine<'a> {
                 Some(message) => return Ok(message),
             }
         }
+    }
+
+    /// If a copy stalls, its job gets a failure and the session ends. Until the disk responds, copies of the same
+    /// volumes fail at once.
+    fn perform_with_deadline(&mut self, order: Order) -> Result<Answer> {
+        match &order {
+            Order::ReserveSnapshots(members) => {
+                let volumes = Vec::from_iter(members.iter().map(|member| member.from.as_str()));
+                self.part = format!("the disk of {}", volumes.join(" or "));
+            }
+            Order::Copy(_) | Order::DiscardSnapshots(_) | Order::Measure { .. } => stall::require(&self.part)?,
+            Order::CloseGates | Order::Freeze | Order::Settle | Order::KeepSnapshots | Order::Stage => {}
+            // These wait for other processes and machines, whose progress this thread does not show.
+            _ => return self.perform(order),
+        }
+        let part = self.part.clone();
+        let close = self.channel.closer();
+        let give_up = || {
+            let stuck = Stuck::new(&part);
+            close(Err::<Answer, _>(failure_of(&stall::error(&part).into())));
+            stuck
+        };
+        stall::watch(STALL_MAX, || self.perform(order), give_up)?.ok_or_else(|| stall::error(&part))?
     }
 
     fn perform(&mut self, order: Order) -> Result<Answer> {

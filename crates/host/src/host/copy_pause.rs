@@ -1,7 +1,7 @@
 //! Pauses the pods of some volumes for the last pass of a copy.
 //!
 //! Guarantees (Isolated): the pods go on however the pause ends. If this process dies, a guard process thaws them at
-//! once. If both die, the next start finds them in a record.
+//! once. If both die, the next start finds them in a record. If a disk hangs, they go on and the copy fails.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,6 +18,8 @@ use crate::{Host, record};
 
 /// Beside the volumes: the cgroups that are frozen for a copy. The gate lets a node have one pause at a time.
 const RECORD: &str = "pause.frozen";
+/// How long pods stay paused for work that makes no progress.
+const STALL_MAX: Duration = Duration::from_secs(30);
 
 /// The containers of some volumes, which neither start nor stop until this is dropped, and can be frozen meanwhile.
 pub struct CopyPause<'a> {
@@ -63,18 +65,34 @@ impl<'a> CopyPause<'a> {
         Ok(())
     }
 
+    /// Does work that needs the pause. If it stalls, the pause ends at once, and this fails when the work returns.
+    pub fn during<T>(&mut self, work: impl FnOnce() -> T) -> io::Result<T> {
+        let end = || {
+            // All are thawed first, because the record of a node may be on the disk that hangs.
+            for node in &self.nodes {
+                for group in &node.groups {
+                    let _ = node.host.cgroups.thaw(group);
+                }
+            }
+            self.nodes.clear();
+        };
+        stead_io::stall::watch(STALL_MAX, work, end)?
+            .ok_or_else(|| io::Error::new(io::ErrorKind::TimedOut, "a disk did not respond while pods were paused"))
+    }
+
     /// Makes the last pass and ends the pause. Returns how long pods have stood still.
-    pub fn settle(self, copies: &mut Copies) -> io::Result<Duration> {
-        let mut writers = Writers::default();
+    pub fn settle(mut self, copies: &mut Copies) -> io::Result<Duration> {
+        let mut processes = Vec::new();
         for (host, container) in self.users() {
-            host.cgroups
-                .processes(&host.container_group(container))?
-                .into_iter()
-                .try_for_each(|pid| writers.add_process(pid))?;
+            processes.extend(host.cgroups.processes(&host.container_group(container))?);
         }
-        // The kernel itself writes the file of a block volume.
-        copies.sources().iter().for_each(|source| writers.add_file(&source.join(loop_device::FILE)));
-        copies.settle(&writers)?;
+        self.during(|| {
+            let mut writers = Writers::default();
+            processes.into_iter().try_for_each(|pid| writers.add_process(pid))?;
+            // The kernel itself writes the file of a block volume.
+            copies.sources().iter().for_each(|source| writers.add_file(&source.join(loop_device::FILE)));
+            copies.settle(&writers)
+        })??;
         // Unlike a frozen cgroup, a pause by signal ends with anybody's SIGCONT.
         for (host, container) in self.users() {
             if let Some(group) = host.cgroups.imitation(&host.container_group(container))

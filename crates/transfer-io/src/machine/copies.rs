@@ -106,7 +106,7 @@ impl<'a> Copier<'a> {
         };
         pause.freeze()?;
         if let Some(backup) = &mut self.backup {
-            backup.fix_inventory()?;
+            pause.during(|| backup.fix_inventory())??;
         }
         self.state = State::Frozen(pause);
         Ok(())
