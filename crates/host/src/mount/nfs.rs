@@ -52,15 +52,15 @@ pub(super) fn attach(export: &NfsExport, at: &Path) -> io::Result<()> {
 /// Runs a command, and kills it after a timeout. The error is what it wrote to stderr.
 pub(super) fn run(mut command: Command, timeout: Duration) -> Result<(), String> {
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).current_dir("/").env_clear();
+    let part = format!("{command:?}");
+    stead_io::stall::require(&part).map_err(|_| "the server has not answered the last attempt yet")?;
     let mut child = command.spawn().map_err(|e| e.to_string())?;
     let pid = Pid::from_child(&child);
     let ended = rustix::process::pidfd_open(pid, PidfdFlags::empty()).map_err(|e| e.to_string())?;
     if !wait_readable(&ended, timeout).map_err(|e| e.to_string())? {
         let _ = child.kill();
-        // A process that hangs in the kernel cannot be waited for.
-        if wait_readable(&ended, KILL_WAIT).unwrap_or(false) {
-            let _ = child.wait();
-        }
+        // A process that hangs in the kernel outlives the signal.
+        let _ = stead_io::stall::within(&part, KILL_WAIT, move || child.wait());
         return Err(format!("the server did not answer within {}s", timeout.as_secs_f32()));
     }
     let status = child.wait().map_err(|e| e.to_string())?;

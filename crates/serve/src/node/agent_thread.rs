@@ -1,7 +1,7 @@
 //! The threads of the node agents, which connect them with the control plane and the host.
 //!
 //! A thread passes inputs to its agent: published heads, replies, observations and timers. It then carries out the
-//! agent's outputs: requests go to the control plane like those of other clients, actions run on the blocking pool and
+//! agent's outputs: requests go to the control plane like those of other clients, actions run on a thread each and
 //! return observations. Heads that were published while the agent was busy are merged.
 
 use std::sync::{Arc, Weak};
@@ -140,12 +140,21 @@ impl Shell {
         }
     }
 
+    /// The runtime's pool is limited and also serves requests, so actions that hang must not fill it. The
+    /// agent repeats no action that is under way, which bounds the threads.
     fn act(&self, action: Action) {
-        let (machine, news) = (Arc::clone(&self.machine), Arc::clone(&self.news));
-        self.runtime.spawn_blocking(move || {
+        let machine = Arc::clone(&self.machine);
+        let news = Arc::clone(&self.news);
+        let runtime = self.runtime.clone();
+        let work = move || {
+            let _context = runtime.enter();
             let observation = machine(action);
             news.tell(|news| news.inputs.push(Input::Observed(observation)));
-        });
+        };
+        if std::thread::Builder::new().name("node-action".into()).spawn(work.clone()).is_err() {
+            // No action may be lost, and the pool queues it until one of its threads is free.
+            self.runtime.spawn_blocking(work);
+        }
     }
 
     fn ask(&self, id: RequestId, request: Box<Request>) {
