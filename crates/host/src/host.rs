@@ -198,10 +198,9 @@ impl Host {
                 at: Timestamp::now(),
             }),
             Action::LookAtDisk => self.look_at_disk(),
-            Action::LookAtVolumeDisks { claims } => Ok(Observation::VolumeDisks {
-                disks: self.volume_disks(claims),
-                named: crate::named_disks::sizes(&self.machine_directory()),
-            }),
+            Action::LookAtVolumeDisks { claims } => {
+                Ok(Observation::VolumeDisks { disks: self.volume_disks(claims), named: self.named_disk_sizes() })
+            }
             Action::LookAtMemory { with_pods } => self.look_at_memory(*with_pods),
             Action::MeasurePods { pods } => Ok(Observation::PodsOnDisk(self.measure_pods(pods))),
             Action::EmptyPod { pod } => self.empty_pod(pod),
@@ -371,10 +370,7 @@ impl Host {
             .map_err(|e| Fault { reason: Reason::FailedCleanup, message: format!("measure the disk: {e}") })?;
         let images = self.images.collectable();
         let (total_inodes, free_inodes) = machine::inodes(&self.config.data_dir).unwrap_or_default();
-        // This notes a disk that was mounted meanwhile.
-        let _ = crate::volumes_disk::require(&self.paths.volumes());
-        let names = crate::workspace::directory_names(&self.paths.volumes());
-        let directories = Some(names.into_iter().flatten().collect());
+        let directories = Some(self.list_directories());
         Ok(Observation::Disk(FsStats { directories, total_bytes, free_bytes, total_inodes, free_inodes, images }))
     }
 
@@ -477,7 +473,7 @@ pub(crate) struct Fault {
 /// Writes a line to the server's log, which is its standard error. A log that cannot be written is no reason to stop.
 pub(crate) fn warn(what: std::fmt::Arguments) {
     use std::io::Write;
-    let _ = writeln!(io::stderr(), "{} {what}", Timestamp::now());
+    let _ = stead_io::logging::Log.write_all(format!("{} {what}\n", Timestamp::now()).as_bytes());
 }
 
 fn image_fault(error: ImageError) -> Fault {

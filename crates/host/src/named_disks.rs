@@ -90,6 +90,13 @@ pub fn usable(data_dir: &Path) -> Vec<NamedDisk> {
     all(data_dir).into_iter().filter(|disk| disk.require().is_ok()).collect()
 }
 
+/// The usable disks without those that hang, for work that may leave a disk out.
+pub fn responding(data_dir: &Path) -> Vec<NamedDisk> {
+    let ask =
+        |disk: NamedDisk| crate::volumes_disk::ask(&disk.link(), move |_| disk.free_bytes().is_ok().then_some(disk));
+    all(data_dir).into_iter().filter_map(ask).collect()
+}
+
 pub fn sizes(data_dir: &Path) -> Sizes {
     all(data_dir).into_iter().filter_map(|disk| Some((disk.name.clone(), disk.size().ok()?))).collect()
 }

@@ -4,9 +4,19 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use crate::named_disks::NamedDisk;
 use crate::{mount, record};
+
+/// How long work for all disks waits for one that makes no progress.
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(10);
+
+/// Reads from one of several disks. `None` if that hangs, which never means that its volumes are missing.
+pub(crate) fn ask<T: Send + 'static>(path: &Path, read: impl FnOnce(&Path) -> Option<T> + Send + 'static) -> Option<T> {
+    let own = path.to_owned();
+    stead_io::stall::within(&path.to_string_lossy(), STALL_MAX, move || read(&own)).ok()?
+}
 
 /// Fails if the directory has been a mount point, and now is an empty directory, or if its named disk is missing.
 pub fn require(volumes: &Path) -> io::Result<()> {

@@ -95,6 +95,15 @@ pub(crate) fn on_all_disks(volumes: &Path) -> Vec<PathBuf> {
     all
 }
 
+/// The same without the named disks that hang. The directories need not exist.
+pub(crate) fn on_responding_disks(volumes: &Path) -> Vec<PathBuf> {
+    let mut all = vec![volumes.to_owned()];
+    for disk in crate::named_disks::responding(disks::data_dir_of(volumes)) {
+        all.push(disks::directory_on(volumes, Some(&disk.name)));
+    }
+    all
+}
+
 pub fn volume_path(data_dir: &Path, node: &str, name: &str) -> PathBuf {
     disks::path_of(&volumes_directory(data_dir, node), name)
 }
@@ -103,11 +112,16 @@ pub fn volume_path(data_dir: &Path, node: &str, name: &str) -> PathBuf {
 pub(crate) fn directory_names(volumes: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for directory in on_all_disks(volumes) {
-        let mut found = names_in(&directory)?;
-        // A directory that somebody has put on the wrong disk would not be found by its name.
-        found.retain(|name| name.starts_with('.') || disks::path_of(volumes, name) == directory.join(name));
-        names.append(&mut found);
+        names.append(&mut names_on_disk(volumes, &directory)?);
     }
+    Ok(names)
+}
+
+/// The same for one of them.
+pub(crate) fn names_on_disk(volumes: &Path, directory: &Path) -> io::Result<Vec<String>> {
+    let mut names = names_in(directory)?;
+    // A directory that somebody has put on the wrong disk would not be found by its name.
+    names.retain(|name| name.starts_with('.') || disks::path_of(volumes, name) == directory.join(name));
     Ok(names)
 }
 
@@ -157,12 +171,15 @@ pub fn all_volumes_directories(data_dir: &Path) -> impl Iterator<Item = PathBuf>
     node_names(data_dir).into_iter().flat_map(|node| on_all_disks(&volumes_directory(data_dir, &node)))
 }
 
+/// What is on a disk that hangs is left to a later sweep.
 fn parents(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
-    all_volumes_directories(data_dir).chain([data_dir.to_owned()])
+    let of_node = |node: String| on_responding_disks(&volumes_directory(data_dir, &node));
+    node_names(data_dir).into_iter().flat_map(of_node).chain([data_dir.to_owned()])
 }
 
 fn remove(data_dir: &Path, name: &str) {
-    for path in parents(data_dir).map(|parent| parent.join(name)) {
+    // On a frozen file system even the removal of a missing file waits.
+    for path in parents(data_dir).map(|parent| parent.join(name)).filter(|path| path.symlink_metadata().is_ok()) {
         if let Err(error) = remove_all(&path) {
             warn(format_args!("remove {}: {error}", path.display()));
         }

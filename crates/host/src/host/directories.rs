@@ -64,7 +64,7 @@ impl Host {
     pub(super) fn delete_directory(&self, path: &Path, owner: Option<&str>) -> Result<Observation, Fault> {
         self.require_volume(path, Reason::FailedCleanup)?;
         let name = name_of(path);
-        let deleted = self.change_volumes(|store| {
+        let deleted = self.change_volumes(disks::disk_of(name), |store| {
             if let Some(uid) = owner
                 && !store.belongs_to(name, uid)?
             {
@@ -184,7 +184,7 @@ impl Host {
     pub fn exchange_volume(&self, name: &str, fresh: &Path, check: impl Fn() -> io::Result<()>) -> io::Result<()> {
         let path = self.volume_path(name)?;
         // Deletions take the lock before they enter the gate, so the order has to be the same here.
-        let mut store = self.lock_volumes()?;
+        let mut store = self.lock_volumes(disks::disk_of(name))?;
         let _closed = self.gate.close(std::slice::from_ref(&path))?;
         if self.has_containers_on(name)? {
             return Err(io::Error::other("a container still runs on it"));

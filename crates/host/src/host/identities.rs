@@ -1,19 +1,21 @@
 //! The identities of volumes on disk: one JSON file for each, in a hidden directory beside the volumes.
 //!
-//! [`VolumeStore`] has the rules. They run under one lock for the node, so a deletion only renames its directory
+//! [`VolumeStore`] has the rules. They run under one lock for each disk, so a deletion only renames its directory
 //! there, and the files are removed afterwards.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use stead_file_tree::copy;
+use stead_io::stall;
 use stead_kinds::persistentvolume::directory::is_name;
-use stead_kinds::persistentvolume::disks;
+use stead_kinds::persistentvolume::disks::{self, disk_of};
 use stead_kinds::persistentvolume::identity::{DIRECTORY, Identity, State};
 use stead_node::action::{Observation, Reason};
-use stead_node::volume_store::{CopyTask, STAGING_PREFIX, VolumeStore, name_of};
+use stead_node::volume_store::{CopyOutcome, CopyTask, Expected, Inspection, STAGING_PREFIX, VolumeStore, name_of};
 use stead_planner::copies::{Arrival, compare};
 
 use super::Fault;
@@ -22,6 +24,8 @@ use crate::{Host, mount, named_disks, record, volumes_disk, workspace};
 
 pub(super) struct Store<'a> {
     host: &'a Host,
+    /// The named disk that it has locked, if not the usual one.
+    disk: Option<String>,
     /// Directories that have lost their names, and are still to be removed.
     aside: Vec<PathBuf>,
     lock: Option<Locked<'a>>,
@@ -43,15 +47,20 @@ pub fn forget(volumes: &Path, name: &str) -> io::Result<()> {
 impl Host {
     fn read_volumes(&self) -> io::Result<Store<'_>> {
         volumes_disk::require(&self.paths.volumes())?;
-        Ok(Store { host: self, aside: Vec::new(), lock: None })
+        Ok(Store { host: self, disk: None, aside: Vec::new(), lock: None })
     }
 
-    pub(super) fn lock_volumes(&self) -> io::Result<Store<'_>> {
-        Ok(Store { lock: Some(self.locks.lock("identities of volumes")), ..self.read_volumes()? })
+    pub(super) fn lock_volumes(&self, disk: Option<&str>) -> io::Result<Store<'_>> {
+        let lock = self.locks.lock(&format!("identities of volumes on {disk:?}"));
+        Ok(Store { lock: Some(lock), disk: disk.map(str::to_owned), ..self.read_volumes()? })
     }
 
-    pub(super) fn change_volumes<T>(&self, change: impl FnOnce(&mut Store) -> io::Result<T>) -> io::Result<T> {
-        let mut store = self.lock_volumes()?;
+    pub(super) fn change_volumes<T>(
+        &self,
+        disk: Option<&str>,
+        change: impl FnOnce(&mut Store) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let mut store = self.lock_volumes(disk)?;
         let outcome = change(&mut store);
         drop(store.lock.take());
         for path in &store.aside {
@@ -63,19 +72,72 @@ impl Host {
     }
 
     pub(super) fn perform_copy_task(&self, task: &CopyTask) -> Result<Observation, Fault> {
-        let perform = || {
-            // A session that still copies into the directory holds its lock.
-            let mut staged = None;
-            if let CopyTask::DiscardStaged { name } = task
-                && let Ok(directory) = File::open(self.volume_path(name)?)
-            {
-                staged.insert(directory).try_lock().map_err(io::Error::other)?;
-            }
-            self.change_volumes(|store| store.perform(task))
+        let outcome = match task {
+            CopyTask::Inspect { volumes, is_full } => self.inspect(volumes, *is_full).map(CopyOutcome::Inspected),
+            CopyTask::Discard { name, .. } => self.change_volumes(disk_of(name), |store| store.perform(task)),
+            CopyTask::DiscardStaged { name } => self.discard_staged(name),
         };
-        perform()
+        outcome
             .map(Observation::Copies)
             .map_err(|error| Fault { reason: Reason::FailedCleanup, message: error.to_string() })
+    }
+
+    /// A move has a directory on each disk that it copies to. The next full inspection finds what is left.
+    fn discard_staged(&self, name: &str) -> io::Result<CopyOutcome> {
+        // A session that still copies into the directory holds its lock.
+        let staged = File::open(self.volume_path(name)?);
+        if let Ok(directory) = &staged {
+            directory.try_lock().map_err(io::Error::other)?;
+        }
+        self.change_volumes(None, |store| store.remove(name))?;
+        for disk in named_disks::responding(&self.machine_directory()) {
+            self.change_volumes(Some(&disk.name), |store| store.remove(name))?;
+        }
+        Ok(CopyOutcome::Discarded { name: name.to_owned() })
+    }
+
+    /// The volumes of a disk that hangs get errors and no results, so their records stay and the agent asks again.
+    fn inspect(&self, volumes: &BTreeMap<String, Option<Expected>>, is_full: bool) -> io::Result<Inspection> {
+        let named = named_disks::all(&self.machine_directory());
+        let mut listed = BTreeSet::new();
+        if is_full {
+            listed.extend(named.iter().map(|disk| Some(disk.name.as_str())).chain([None]));
+        }
+        let mut all = Inspection { staged: is_full.then(BTreeSet::new), ..Inspection::default() };
+        for &disk in listed.union(&volumes.keys().map(|name| disk_of(name)).collect()) {
+            let mut own = volumes.clone();
+            own.retain(|name, _| disk_of(name) == disk);
+            let one = match self.inspect_disk(disk, own.clone(), listed.contains(&disk)) {
+                Err(error) if error.kind() == ErrorKind::TimedOut => {
+                    let errors = own.into_keys().map(|name| (name, error.to_string())).collect();
+                    Inspection { errors, ..Inspection::default() }
+                }
+                outcome => outcome?,
+            };
+            all.copies.extend(one.copies);
+            all.errors.extend(one.errors);
+            all.undecided.extend(one.undecided);
+            if listed.contains(&disk) {
+                all.staged = all.staged.zip(one.staged).map(|(earlier, more)| &earlier | &more);
+            }
+        }
+        Ok(all)
+    }
+
+    fn inspect_disk(
+        &self,
+        disk: Option<&str>,
+        volumes: BTreeMap<String, Option<Expected>>,
+        is_full: bool,
+    ) -> io::Result<Inspection> {
+        let part = format!("the disk of {}", disks::directory_on(&self.paths.volumes(), disk).display());
+        let disk = disk.map(str::to_owned);
+        let inspect = move |host: &Host| host.change_volumes(disk.as_deref(), |store| store.inspect(&volumes, is_full));
+        // Only a host that was introduced can be shared with another thread.
+        match self.neighbours().into_iter().find(|host| host.node() == self.node()) {
+            Some(host) => stall::within(&part, volumes_disk::STALL_MAX, move || inspect(&host))?,
+            None => inspect(self),
+        }
     }
 
     /// Fails for a volume of this node that no pod may write to, and that may not be the newest copy.
@@ -96,12 +158,12 @@ impl Host {
         if self.has_containers_on(name)? {
             return Err(io::Error::other(format!("a container still runs on volume {name}")));
         }
-        self.lock_volumes()?.hand_over(name, to_node)
+        self.lock_volumes(disk_of(name))?.hand_over(name, to_node)
     }
 
     /// See [`VolumeStore::require_replaceable`].
     pub fn require_replaceable(&self, name: &str, by: Option<&Identity>) -> io::Result<()> {
-        self.lock_volumes()?.require_replaceable(name, by)
+        self.lock_volumes(disk_of(name))?.require_replaceable(name, by)
     }
 
     /// See [`VolumeStore::install_volume`]. `staged` may be the volume itself on another node of this process.
@@ -109,17 +171,17 @@ impl Host {
         let neighbours = self.neighbours();
         let source = neighbours.iter().find(|host| host.node() != self.node() && host.paths.volume(name) == staged);
         let Some(source) = source else {
-            return self.change_volumes(|store| store.install_volume(staged, name, identity));
+            return self.change_volumes(disk_of(name), |store| store.install_volume(staged, name, identity));
         };
         // Two moves in opposite directions would otherwise each hold the lock that the other waits for.
-        let _one_at_a_time = neighbours[0].locks.lock("move between nodes");
-        let mut from = source.lock_volumes()?;
+        let _one_at_a_time = neighbours[0].locks.lock(&format!("move between nodes on {:?}", disk_of(name)));
+        let mut from = source.lock_volumes(disk_of(name))?;
         let found = from.identity(name)?;
         if found.as_ref().is_some_and(|found| !identity.is_some_and(|new| compare(found, new).is_covered)) {
             let text = format!("volume {name} has been in use since it was handed over");
             return Err(io::Error::new(ErrorKind::NotFound, text));
         }
-        self.change_volumes(|store| store.install_volume(staged, name, identity))?;
+        self.change_volumes(disk_of(name), |store| store.install_volume(staged, name, identity))?;
         match from.find(name)? {
             Some(left) if left.state == State::Gone && found.is_some() => from.write(name, &left),
             _ => Ok(()),
@@ -128,11 +190,15 @@ impl Host {
 
     /// See [`VolumeStore::delete_superseded`].
     pub fn delete_superseded(&self, name: &str, by: &Identity) -> io::Result<bool> {
-        self.change_volumes(|store| store.delete_superseded(name, by))
+        self.change_volumes(disk_of(name), |store| store.delete_superseded(name, by))
     }
 }
 
 impl Store<'_> {
+    fn directory(&self) -> PathBuf {
+        disks::directory_on(&self.host.paths.volumes(), self.disk.as_deref())
+    }
+
     fn file_of(&self, name: &str) -> io::Result<PathBuf> {
         if !is_name(name) {
             return Err(io::Error::other(format!("{name:?} is no name of a volume")));
@@ -142,7 +208,7 @@ impl Store<'_> {
 
     /// The volumes of a named disk that has failed count as missing, so that those of other disks go on.
     fn is_out_of_reach(&self, name: &str) -> bool {
-        disks::disk_of(name).is_some_and(|disk| self.host.volumes_on(Some(disk)).is_err())
+        disk_of(name).is_some_and(|disk| self.host.volumes_on(Some(disk)).is_err())
     }
 
     /// Takes the name from a directory in one step, so that neither a backup nor a pod finds half of it.
@@ -192,11 +258,12 @@ fn exists(path: &Path) -> io::Result<bool> {
 
 impl VolumeStore for Store<'_> {
     fn names(&self) -> io::Result<Vec<String>> {
-        workspace::directory_names(&self.host.paths.volumes())
+        workspace::names_on_disk(&self.host.paths.volumes(), &self.directory())
     }
 
     fn has_all_disks(&self) -> bool {
-        named_disks::all(&self.host.machine_directory()).iter().all(|disk| disk.require().is_ok())
+        let Some(disk) = &self.disk else { return true };
+        named_disks::NamedDisk::new(&self.host.machine_directory(), disk).is_ok_and(|disk| disk.require().is_ok())
     }
 
     fn has_directory(&self, name: &str) -> io::Result<bool> {
@@ -221,7 +288,7 @@ impl VolumeStore for Store<'_> {
 
     fn write(&mut self, name: &str, identity: &Identity) -> io::Result<()> {
         let file = self.file_of(name)?;
-        let directory = self.host.volumes_on(disks::disk_of(name))?.join(DIRECTORY);
+        let directory = self.host.volumes_on(disk_of(name))?.join(DIRECTORY);
         if !directory.is_dir() {
             fs::create_dir(&directory)?;
             sync_parent(&directory)?;
@@ -243,8 +310,7 @@ impl VolumeStore for Store<'_> {
             return Err(io::Error::other(format!("a container still runs on volume {name}")));
         }
         if name.starts_with(STAGING_PREFIX) {
-            // A move has a directory on each disk that it copies to.
-            return self.host.volumes_directories().iter().try_for_each(|volumes| self.set_aside(&volumes.join(name)));
+            return self.set_aside(&self.directory().join(name));
         }
         self.set_aside(&path)
     }

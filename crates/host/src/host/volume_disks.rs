@@ -1,13 +1,17 @@
-//! Measures the file systems that hold the node's volumes.
+//! Measures the file systems that hold the node's volumes. One that hangs is left out.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::StatVfsMountFlags;
+use stead_kinds::persistentvolume::disks::{Sizes, disk_of};
 use stead_node::action::{FsStats, MountedClaim, VolumeDisk};
+use stead_node::volume_store::name_of;
 
 use super::Host;
+use crate::volumes_disk::{self, ask};
+use crate::{named_disks, workspace};
 
 /// Directories with the same value fill up together.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -18,20 +22,43 @@ enum Pool {
 }
 
 impl Host {
+    /// The agent asks for each directory that this lacks before it reports it as missing, and that waits for the disk.
+    pub(super) fn list_directories(&self) -> BTreeSet<String> {
+        let mut names = BTreeSet::new();
+        for directory in workspace::on_responding_disks(&self.paths.volumes()) {
+            let volumes = self.paths.volumes();
+            let list = move |directory: &Path| {
+                if directory == volumes {
+                    // This notes a disk that was mounted meanwhile.
+                    let _ = volumes_disk::require(directory);
+                }
+                workspace::names_on_disk(&volumes, directory).ok()
+            };
+            names.extend(ask(&directory, list).unwrap_or_default());
+        }
+        names
+    }
+
+    pub(super) fn named_disk_sizes(&self) -> Sizes {
+        let mut sizes = Sizes::new();
+        for disk in named_disks::all(&self.machine_directory()) {
+            sizes.extend(ask(&disk.link(), move |_| Some((disk.name.clone(), disk.size().ok()?))));
+        }
+        sizes
+    }
+
     pub(super) fn volume_disks(&self, claims: &[MountedClaim]) -> Vec<VolumeDisk> {
-        let mut disks = BTreeMap::from_iter(self.volumes_directories().iter().filter_map(|volumes| measure(volumes)));
+        let directories = workspace::on_responding_disks(&self.paths.volumes());
+        let mut disks = BTreeMap::from_iter(directories.iter().filter_map(|volumes| ask(volumes, measure)));
         for claim in claims {
             let paths = self.volumes_of(&claim.pod).unwrap_or_default();
             let Some(path) = paths.get(&claim.volume) else { continue };
-            // A provisioned block volume is a sparse file, whose writes fail when its disk is full.
-            let directory = path.parent().filter(|_| path.is_file()).unwrap_or(path);
-            let Some((pool, mut disk)) = measure(directory) else { continue };
-            // The mount point of a `local` device tells the administrator nothing, and changes with the pod.
-            if path.starts_with(self.paths.pods_run())
-                && let Some(device) = device_of(path)
-            {
-                disk.path = device;
+            // Otherwise each volume of a disk that hangs would take the whole deadline.
+            if disk_of(name_of(path)).is_some() && !directories.contains(&self.paths.beside(name_of(path))) {
+                continue;
             }
+            let is_of_pod = path.starts_with(self.paths.pods_run());
+            let Some((pool, disk)) = ask(path, move |path| measure_volume(path, is_of_pod)) else { continue };
             disks.entry(pool).or_insert(disk).claims.push(claim.clone());
         }
         // DiskPressure tells of the node's own disk.
@@ -40,6 +67,17 @@ impl Host {
         }
         disks.into_values().collect()
     }
+}
+
+fn measure_volume(path: &Path, is_of_pod: bool) -> Option<(Pool, VolumeDisk)> {
+    // A provisioned block volume is a sparse file, whose writes fail when its disk is full.
+    let directory = path.parent().filter(|_| path.is_file()).unwrap_or(path);
+    let (pool, mut disk) = measure(directory)?;
+    // The mount point of a `local` device tells the administrator nothing, and changes with the pod.
+    if is_of_pod && let Some(device) = device_of(path) {
+        disk.path = device;
+    }
+    Some((pool, disk))
 }
 
 fn device_of(path: &Path) -> Option<PathBuf> {

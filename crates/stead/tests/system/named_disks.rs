@@ -55,6 +55,39 @@ fn has_generation(cluster: &Cluster, generation: u64) {
     cluster.eventually(&format!(r#"kubectl get pv -o yaml | grep 'data-db-0","generation":{generation},.*"Open"'"#));
 }
 
+struct Frozen<'a>(&'a Cluster);
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        self.0.sh("fsfreeze --unfreeze mnt-data");
+    }
+}
+
+#[test]
+fn a_frozen_disk_holds_up_only_its_own_volumes() {
+    let cluster = &sets::cluster("frozen-disk", 1);
+    let _mounted = Mounted(cluster);
+    cluster.sh("mkdir mnt-data && truncate -s 3G image && mkfs.ext4 -q image && mount image mnt-data").ok();
+    cluster.stead("disk add ssd mnt-data").ok();
+    sets::roll_out(cluster, &database_with_one_claim(cluster));
+    has_generation(cluster, 1);
+    cluster.kubectl("delete sts db --cascade=foreground").ok();
+    let frozen = Frozen(cluster);
+    cluster.sh("fsfreeze --freeze mnt-data").ok();
+    // The deletion hangs with the lock of the disk, for which the next inspection waits.
+    cluster.kubectl("delete pvc data-db-0").ok();
+    cluster
+        .eventually("kubectl annotate pv --all --overwrite at=$SECONDS && kubectl get events -A | grep 'not respond'");
+    let mut other = sets::manifest(cluster, "other", &[]);
+    other["spec"]["replicas"] = json!(1);
+    other["spec"]["volumeClaimTemplates"] = json!([sets::claim("data")]);
+    sets::roll_out(cluster, &other);
+    cluster.eventually(r#"kubectl get pv -o yaml | grep 'data-other-0","generation":1,.*"Open"'"#);
+    cluster.kubectl("get pv").says("on-ssd");
+    drop(frozen);
+    cluster.eventually("! kubectl get pv | grep on-ssd");
+}
+
 #[test]
 fn every_copy_of_a_volume_stays_on_its_disk() {
     let cluster = &sets::cluster("named-disk", 2);
