@@ -95,8 +95,8 @@ pub(crate) fn on_all_disks(volumes: &Path) -> Vec<PathBuf> {
     all
 }
 
-/// The same without the named disks that hang. The directories need not exist.
-pub(crate) fn on_responding_disks(volumes: &Path) -> Vec<PathBuf> {
+/// A node's directories for volumes, without those on named disks that are missing or hang. They need not exist.
+pub fn on_responding_disks(volumes: &Path) -> Vec<PathBuf> {
     let mut all = vec![volumes.to_owned()];
     for disk in crate::named_disks::responding(disks::data_dir_of(volumes)) {
         all.push(disks::directory_on(volumes, Some(&disk.name)));

@@ -99,7 +99,8 @@ pub fn volumes_without_object(server: &Server) -> Vec<(String, String)> {
     };
     let mut all = Vec::new();
     for (node, host) in server.hosts.get().into_iter().flatten() {
-        let texts: Vec<String> = host.volumes_directories().iter().filter_map(|place| describe(host, place)).collect();
+        let places = stead_host::workspace::on_responding_disks(&host.volumes_directory());
+        let texts: Vec<String> = places.iter().filter_map(|place| describe(host, place)).collect();
         if !texts.is_empty() {
             all.push((node.clone(), texts.join("; ")));
         }
