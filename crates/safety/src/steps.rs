@@ -248,7 +248,7 @@ fn follow_up(set: &Subject, schedule: &Object, backups: &[&Object]) -> Option<St
     // The result on a schedule outlasts the backup that it has tried.
     let ready = backups.iter().copied().filter(|backup| Phase::of(backup) == Phase::Ready);
     let newest = ready.max_by_key(|backup| backup.meta.creation_timestamp)?;
-    let tried = if status.last_successful_time.is_some() { schedule } else { newest };
+    let tried = if status.last_successful_time.is_some() || status.drill_error.is_some() { schedule } else { newest };
     let name = &tried.key.name;
     let version = tried.value()["metadata"]["resourceVersion"].clone();
     Some(Step {

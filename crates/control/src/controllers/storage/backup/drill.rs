@@ -215,10 +215,7 @@ impl<'a> Drill<'a> {
         let why = error.unwrap_or_default();
         match result {
             Some(DrillPhase::Passed) => self.pass(),
-            Some(_) => {
-                self.record(DrillPhase::Failed);
-                return Err(why);
-            }
+            Some(_) => return Err(self.blame(why)),
             None if self.spec.application.is_some() => return Err(why),
             None => self.begin_in_namespace(&why)?,
         }
@@ -311,7 +308,7 @@ impl<'a> Drill<'a> {
             self.status.drill.phase = Some(DrillPhase::Checking);
             self.status.drill.restore_seconds = Some(self.seconds());
         }
-        if self.check(restore, timeout).inspect_err(|_| self.record(DrillPhase::Failed))? {
+        if self.check(restore, timeout).map_err(|why| self.blame(why))? {
             self.pass();
         }
         Ok(())
@@ -341,13 +338,31 @@ impl<'a> Drill<'a> {
         Ok(passed >= set.view::<StatefulSet>().spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1).max(1))
     }
 
-    /// Writes the result into the backup that was tried, where restores and retention read it.
+    /// Counts a failure against the backup, unless a good backup would have failed too. Returns the drill's error.
+    fn blame(&mut self, why: String) -> String {
+        let has_peers = self.backup().is_ok_and(|backup| BackupStatus::of(backup).replicas().len() > 1);
+        let excuse = if lacks_program(&why) {
+            "the check could not run"
+        } else if has_peers && self.status.drill.namespace.is_some() {
+            "no sandbox could run the set, and in a namespace its members have other addresses"
+        } else {
+            self.record(DrillPhase::Failed);
+            return why;
+        };
+        format!("{why}; this does not count against the backup, because {excuse}")
+    }
+
+    /// Writes the result into the backup that was tried, where restores and retention read it. The check goes along,
+    /// or a drill of that backup alone could overturn the result with an earlier, weaker one.
     fn record(&mut self, result: DrillPhase) {
         let name = self.status.drill.backup.as_deref().unwrap_or_default();
         if *self.owner.key.name == *name {
             self.status.drill_result = Some(result);
         } else if let Some(backup) = self.view.get(SET_BACKUP, &self.owner.key.namespace, name) {
-            self.plan.set_status(backup, &BackupStatus { drill_result: Some(result), ..BackupStatus::of(backup) });
+            let saved = BackupStatus::of(backup);
+            let used = DrillSpec { schedule: None, ..self.drill_spec() };
+            let check = Some(used).filter(|used| used.command.is_some()).or(saved.check.clone());
+            self.plan.set_status(backup, &BackupStatus { drill_result: Some(result), check, ..saved });
         }
     }
 
@@ -372,6 +387,12 @@ impl<'a> Drill<'a> {
         self.status.conditions.remove(PREPARED);
         self.plan.note(Note::warning(&self.owner.key, "DrillFailed", why));
     }
+}
+
+/// Whether the runtime or a shell has not found the program of a check. A hook's answer has no exit code.
+fn lacks_program(why: &str) -> bool {
+    let is_of_shell = |line: &str| line.contains("sh: ") && line.trim_end().ends_with(" not found");
+    why.starts_with("check failed") && (why.contains("executable file not found") || why.lines().any(is_of_shell))
 }
 
 /// A drill gives way at once if a node refuses a copy or runs short of room.

@@ -67,6 +67,49 @@ fn only_a_check_proves_and_a_backup_has_that_of_its_schedule() {
     }
 }
 
+#[test]
+fn a_mistyped_check_says_nothing_about_the_backup() {
+    for (output, result) in [("sh: 1: pqsl: not found", json!(null)), ("table not found", json!("Failed"))] {
+        let error = format!("check failed in pod db-0: {output}");
+        let status = report(&mut world(""), json!({"result": "Failed", "error": error}));
+        assert_eq!(status["drill"]["phase"], "Failed");
+        assert_eq!(status["drillResult"], result);
+    }
+}
+
+#[test]
+fn in_a_namespace_a_check_counts_only_against_a_set_without_peers() {
+    for (ordinals, result) in [(json!([0]), Some(DrillPhase::Failed)), (json!([0, 1]), None)] {
+        let mut world = world("");
+        change(&mut world, &key(), json!({"status": {"ordinals": ordinals}}));
+        begin_in_namespace(&mut world);
+        let view = world.view();
+        let owner = view.at(&key()).unwrap();
+        let SetBackup { spec, status } = SetBackup::of(owner).unwrap();
+        let mut drill = Drill { view, owner, spec, status, plan: Plan::none() };
+        drill.blame("check failed in pod db-0: CLUSTERDOWN".into());
+        assert_eq!(drill.status.drill_result, result);
+    }
+}
+
+#[test]
+fn a_backup_keeps_the_check_that_it_has_failed() {
+    let mut world = world("");
+    let mut status = saved(json!({}));
+    status["check"] = json!({"command": ["weak"]});
+    world.put(
+        SET_BACKUP,
+        json!({"metadata": {"name": "first", "namespace": "default", "uid": "f"},
+        "spec": {"statefulSet": "db"}, "status": status}),
+    );
+    let schedule = json!({"metadata": {"annotations": {DRILL_REQUEST: "1"}}, "status": {"phase": null},
+        "spec": {"schedule": "@daily", "drill": {"command": ["strict"]}}});
+    change(&mut world, &key(), schedule);
+    report(&mut world, json!({"result": "Failed", "error": "no table"}));
+    let tried = SetBackup::of(world.view().get(SET_BACKUP, "default", "first").unwrap()).unwrap();
+    assert_eq!(tried.drill_spec().command.unwrap(), ["strict"]);
+}
+
 fn is_removed(world: &World) -> bool {
     show(world, &reconcile(&world.view(), &Key::new(NAMESPACE, "", "drill-u"))).starts_with("delete")
 }
