@@ -57,6 +57,7 @@ pub fn perform(command: Command) -> Result<()> {
     if let Some(data_dir) = asks_server_of(&command) {
         check_rights(data_dir, needs_files(&command))?;
     }
+    sandbox::keep_apart(&command)?;
     match command {
         Command::Up(up) => start(&up, |up| lifecycle::up(up).and_then(|_| lifecycle::fill(up))),
         Command::Try(up) => start(&example::simulation::choose_nodes(up)?, example::run),

@@ -1,5 +1,6 @@
 //! How commands print and ask.
 
+pub mod advice;
 pub mod confirm;
 pub mod out;
 pub mod progress;

@@ -14,6 +14,7 @@ pub mod warden;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
+use stead_cli::Command;
 use stead_cli::flags::{CreateSandbox, Sandboxes};
 use stead_client::{Client, profile, rights};
 use stead_control::names::POD;
@@ -23,6 +24,7 @@ use stead_json::json;
 use self::warden::{Record, Sandbox};
 use super::restore::arguments;
 use super::restore::directories::is_ready;
+use crate::terminal::advice::aim_at;
 use crate::terminal::table::Table;
 use crate::{complain, tell};
 
@@ -52,6 +54,26 @@ pub fn run(asked: &Sandboxes) -> Result<()> {
 
 pub fn refuse_as_cluster(data_dir: &Path) -> Result<()> {
     ensure!(!stead_io::user::is_sandbox(data_dir), "this is a sandbox, which only `stead sandbox delete` ends");
+    Ok(())
+}
+
+/// Keeps a command on a sandbox away from the original: from its repositories, and from advice that would act on it.
+pub fn keep_apart(command: &Command) -> Result<()> {
+    match command {
+        Command::Status(asked) if asked.output.is_none() => aim_at(&asked.cluster.data_dir),
+        Command::Why(asked) if asked.output.is_none() => aim_at(&asked.cluster.data_dir),
+        Command::Restore(asked) => aim_at(&asked.cluster.data_dir),
+        Command::Recover(asked) => aim_at(&asked.cluster.data_dir),
+        Command::Protect(asked) => aim_at(&asked.cluster.data_dir),
+        Command::Backup(asked) => {
+            ensure!(
+                asked.to.is_none() || !stead_io::user::is_sandbox(&asked.cluster.data_dir),
+                "a backup of a sandbox could pass for one of the original, so --to is refused; name a file instead"
+            );
+            aim_at(&asked.cluster.data_dir);
+        }
+        _ => {}
+    }
     Ok(())
 }
 

@@ -5,6 +5,8 @@ use std::fmt::Arguments;
 use std::io::{ErrorKind, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::advice::aimed;
+
 static HAS_FAILED: AtomicBool = AtomicBool::new(false);
 
 /// `println!` that does not panic.
@@ -21,7 +23,7 @@ macro_rules! complain {
 
 /// Prints a line.
 pub fn line(what: Arguments) {
-    text(format_args!("{what}\n"));
+    text(format_args!("{}\n", aimed(what.to_string())));
 }
 
 /// Prints text that has its own line ends.
@@ -35,7 +37,7 @@ pub fn text(what: Arguments) {
 
 /// Prints a line to standard error and ignores failures.
 pub fn complaint(what: Arguments) {
-    let _ = writeln!(std::io::stderr(), "{what}");
+    let _ = writeln!(std::io::stderr(), "{}", aimed(what.to_string()));
 }
 
 /// Whether the shell has started this process with `&`. Reading the terminal would then stop it.

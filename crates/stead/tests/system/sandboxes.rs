@@ -91,6 +91,9 @@ fn nothing_gets_out_and_nothing_stays() {
     let identity = "get pod db-0 -o jsonpath='{.spec.nodeName} {.status.podIP}'";
 
     create(cluster, "sts/db --data-dir data", "noon");
+    let inside = "--data-dir data/sandbox/copy";
+    cluster.sh(&format!("stead status {inside} | grep 'next: STEAD_DATA_DIR=.*/copy stead '")).ok();
+    cluster.sh(&format!("stead backup --to local:$PWD/repository {inside} 2>&1 | grep 'is refused'")).ok();
     assert!(cluster.stead("sandbox create copy sts/db").fails().contains("exists already"));
     cluster.stead("sandbox list").says("the running application");
     cluster.wait("pod/web", "condition=Ready");

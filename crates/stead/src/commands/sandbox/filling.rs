@@ -44,6 +44,14 @@ pub fn fill(sandbox: &mut Sandbox, catalog: Catalog, rules: Option<&Rules>) -> R
     let target = &catalog.query.target;
     let mut assembly = catalog.assemble();
     let mut remarks = [catalog.troubles.clone(), catalog.remarks(&assembly.plan)].concat();
+    for remark in &mut remarks {
+        // A restore would go over the original.
+        if let Some((fact, command)) = remark.split_once("`stead restore ")
+            && let Some((_, rest)) = command.split_once("--backup ")
+        {
+            *remark = format!("{fact}`--backup {rest}");
+        }
+    }
     let reasons: String = remarks.iter().map(|remark| format!("\n  {remark}")).collect();
     ensure!(
         !assembly.plan.sources.is_empty(),
