@@ -140,7 +140,7 @@ fn disks(page: &mut Page, server: &Server) {
         |name: &str, path: &Path| all.extend(rustix::fs::statvfs(path).map(|disk| (name.to_owned(), disk)));
     if let Some(dir) = server.admin.data_dir.get() {
         measure("data", dir);
-        for disk in stead_host::named_disks::usable(dir) {
+        for disk in stead_host::named_disks::responding(dir) {
             measure(&format!("disk.{}", disk.name), &disk.link());
         }
     }
