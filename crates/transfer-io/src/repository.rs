@@ -57,7 +57,7 @@ pub(crate) fn perform(server: &dyn Server, access: &Access, task: job::Task, wat
         }
         job::Task::Commit { backup, members, record } => {
             let workspace = Workspace::create(server.data_dir())?;
-            let objects = stage_record(server, &workspace.directory(), record)?;
+            let objects = stage_record(server, &workspace.directory(), *record)?;
             run::<()>(access, &Task::Commit { backup: *backup, record: workspace.directory(), members }, watcher)?;
             return Ok(Answer::Count(objects as u64));
         }

@@ -76,7 +76,7 @@ pub enum Task {
     Commit {
         backup: Box<Backup>,
         members: Vec<String>,
-        record: Record,
+        record: Box<Record>,
     },
     ReadSetRecord {
         backup: String,

@@ -92,7 +92,9 @@ fn of_what_contradicts_the_last_counts() {
 
 #[test]
 fn status_for_people_and_scripts() {
-    let status = |output| Command::Status(Status { cluster: cluster(DATA_DIR), output, watch: false, check: false });
+    let status = |output| {
+        Command::Status(Status { cluster: cluster(DATA_DIR), output, watch: false, check: false, details: false })
+    };
     assert_eq!(good("status"), status(None));
     for text in ["status -o json", "status --output=json", "-o json status", "status -o=json", "status --output json"] {
         assert_eq!(good(text), status(Some(Output::Json)), "{text}");

@@ -80,7 +80,7 @@ impl World {
                 }
                 let mut point = Point::of_listing(backup);
                 let saved = read(record, &mut point)?;
-                let record = if let Record::Set(record) = record { Some(record.clone()) } else { None };
+                let record = if let Record::Set(record) = &**record { Some(record.clone()) } else { None };
                 let mut new = Committed {
                     backup: (**backup).clone(),
                     members,

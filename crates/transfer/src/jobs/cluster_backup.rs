@@ -96,7 +96,7 @@ async fn attempt(
     backup.is_incomplete = !missed.is_empty();
     let manifest = Manifest { hook_failures, ..Manifest::new(true, volumes) };
     let record = Record::Cluster { objects: moment.objects.clone(), manifest: manifest.clone() };
-    let commit = Task::Commit { backup: Box::new(backup.clone()), members, record };
+    let commit = Task::Commit { backup: Box::new(backup.clone()), members, record: Box::new(record) };
     let objects = context.in_repository(access, commit).await?.count()? as usize;
 
     let note = json!({"metadata": {"annotations": {LAST_BACKUP: time(moment.time)}}});

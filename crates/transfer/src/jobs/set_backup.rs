@@ -93,7 +93,9 @@ async fn save(subject: &Subject<'_>) -> Result<(Access, Backup)> {
         loaded_images: Default::default(),
         configuration: read_configuration(subject, &status)?,
     });
-    context.in_repository(&access, Task::Commit { backup: Box::new(backup.clone()), members, record }).await?;
+    context
+        .in_repository(&access, Task::Commit { backup: Box::new(backup.clone()), members, record: Box::new(record) })
+        .await?;
     Ok((access, backup))
 }
 

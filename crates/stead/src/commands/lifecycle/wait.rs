@@ -46,7 +46,7 @@ pub fn as_asked(data_dir: &Path, asked: &Wait) -> Result<()> {
         }
         std::thread::sleep(PAUSE.max(look.elapsed() * 4));
     };
-    why::lines(&Client::new(data_dir).findings()?).iter().for_each(|line| complain!("{line}"));
+    why::sentences(&Client::new(data_dir).findings()?).iter().for_each(|line| complain!("problem   {line}"));
     super::evidence::print_failed_logs(data_dir);
     bail!(failure)
 }

@@ -95,12 +95,12 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     }
     let Some(pod) = pod.filter(|_| plan.actions.is_empty()) else { return plan };
     match held.iter().max_by_key(|address| is_restored(address)) {
-        Some(address) => {
-            if (asks(pod) || is_restored(address)) && pod.meta.annotation(ADDRESS) != Some(&address.key.name) {
-                let mut value = pod.value();
-                value["metadata"]["annotations"][ADDRESS] = json!(&*address.key.name);
-                plan.update(POD, value);
-            }
+        Some(address)
+            if (asks(pod) || is_restored(address)) && pod.meta.annotation(ADDRESS) != Some(&address.key.name) =>
+        {
+            let mut value = pod.value();
+            value["metadata"]["annotations"][ADDRESS] = json!(&*address.key.name);
+            plan.update(POD, value);
         }
         None if asks(pod) => match free_address(view, pod) {
             Some(ip) => plan.create(IP_ADDRESS, reservation(key, ip)),
@@ -113,7 +113,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
                 plan.retry = true;
             }
         },
-        None => {}
+        _ => {}
     }
     plan
 }
