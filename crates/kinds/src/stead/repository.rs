@@ -159,7 +159,7 @@ pub struct RepositoryStatus {
     /// Why the last backup of the cluster has failed.
     pub backup_error: Option<String>,
     /// How often the backup of the cluster was tried again since its last success.
-    pub retries: Option<u32>,
+    pub retries: Option<u64>,
     /// When a pruning has last succeeded.
     #[serde(deserialize_with = "or_default")]
     pub last_prune_time: Option<Timestamp>,

@@ -170,7 +170,7 @@ pub struct BackupStatus {
     #[serde(deserialize_with = "or_default")]
     pub last_schedule_time: Option<Timestamp>,
     /// How many backups of a schedule in a row have followed one that failed.
-    pub retries: Option<u32>,
+    pub retries: Option<u64>,
     /// When the last complete backup of a schedule began.
     #[serde(deserialize_with = "or_default")]
     pub last_successful_time: Option<Timestamp>,

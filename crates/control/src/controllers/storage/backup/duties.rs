@@ -18,7 +18,7 @@ const GRACE_MIN: SignedDuration = SignedDuration::from_mins(2);
 const GRACE_MAX: SignedDuration = SignedDuration::from_hours(12);
 /// The delay before a failed backup is tried again doubles this often, because each attempt pauses pods.
 const RETRY_SECONDS: i64 = 300;
-const DOUBLINGS_MAX: u32 = 6;
+const DOUBLINGS_MAX: u64 = 6;
 
 pub const BACKUP: &str = "backup";
 
@@ -54,7 +54,7 @@ impl Duty {
     }
 }
 
-pub(super) fn retry_at(failed: Timestamp, retries: Option<u32>) -> Timestamp {
+pub(super) fn retry_at(failed: Timestamp, retries: Option<u64>) -> Timestamp {
     facts::after(failed, RETRY_SECONDS << retries.unwrap_or(0).min(DOUBLINGS_MAX))
 }
 
