@@ -11,11 +11,15 @@ const BACKUPS: &str = "/apis/stead.local/v1/namespaces/big/setbackups";
 /// A schedule that has made this many complete backups of `web`. Their start times are in the opposite order of their
 /// names.
 fn with_backups(count: usize) -> World {
+    with_backups_of_age(count, |n| n)
+}
+
+fn with_backups_of_age(count: usize, seconds_ago: impl Fn(usize) -> usize) -> World {
     let mut world = World::with([]);
     let spec = json!({"statefulSet": "web", "schedule": "@yearly", "keep": count});
     world.reads(vec![(Verb::Create, BACKUPS.into(), json!({"metadata": {"name": "daily"}, "spec": spec}))]);
     world.plane.set_slice(0);
-    let requests = (0..count).flat_map(|n| make(&format!("daily-{n:04}"), ready(n, "data")));
+    let requests = (0..count).flat_map(|n| make(&format!("daily-{n:04}"), ready(seconds_ago(n), "data")));
     let requests = requests.map(|(verb, path, body)| (1, admin_request(verb, &path, body)));
     world.plane.step(world.now, requests.collect()).synced();
     world.plane.set_slice(SLICE);
@@ -56,7 +60,8 @@ fn a_schedule_reads_only_the_backups_that_it_deletes() {
 #[test]
 fn a_schedule_that_keeps_fewer_backups_deletes_the_oldest_in_parts() {
     is_sliced(|count| {
-        let mut world = with_backups(count);
+        // Retention keeps a backup that is dated after the last one.
+        let mut world = with_backups_of_age(count, |n| count - n);
         let reads = world.reads(vec![(PATCH, format!("{BACKUPS}/daily"), json!({"spec": {"keep": 1}}))]);
         assert_eq!(names(&world), ["daily", &format!("daily-{:04}", count - 1)]);
         [reads]
