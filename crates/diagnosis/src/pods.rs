@@ -52,6 +52,12 @@ fn failed(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
     };
     let why = text(&value["status"]["message"]);
     match text(&value["status"]["reason"]) {
+        "Evicted" if is_evicted_again(cluster, pod, value) => {
+            advice!(
+                "was evicted, as were pods before it: {why}",
+                "raise the limit in its template, or make room on the node"
+            )
+        }
         _ if cluster.controller_of(pod).is_some_and(is_made_up_for) => None,
         "" => containers::first_fault(cluster, pod, value),
         "SysctlForbidden" => {
@@ -63,6 +69,16 @@ fn failed(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
         "Evicted" => advice!("was evicted: {why}", "free the node's disk or raise the limit, and create the pod again"),
         _ => advice!("has failed: {why}", "correct that, and create the pod again"),
     }
+}
+
+/// Whether a young pod has met the fate of an earlier one, so that replacing it does not help.
+fn is_evicted_again(cluster: &Cluster, pod: &Object, value: &Value) -> bool {
+    const YOUNG_SECONDS: i64 = 300;
+    let Some(owner) = cluster.controller_of(pod).filter(|owner| owner.key.kind != JOB) else { return false };
+    let mut earlier = cluster.pods_of(owner).filter(|one| one.meta.creation_timestamp < pod.meta.creation_timestamp);
+    cluster.seconds_since(&value["metadata"]["creationTimestamp"]) < YOUNG_SECONDS
+        && owner.value()["spec"]["replicas"] != 0
+        && earlier.any(|one| one.value()["status"]["reason"] == "Evicted")
 }
 
 fn waiting(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {

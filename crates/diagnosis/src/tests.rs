@@ -3,6 +3,7 @@
 mod explanations;
 
 use stead_api::Key;
+use stead_control::names::REPLICA_SET;
 
 use super::*;
 
@@ -182,4 +183,19 @@ fn faults_that_only_events_show() {
         "type: Warning, reason: MemoryVolumeFull, message: files",
         "Pod runs out of memory in container c: files. ",
     );
+}
+
+#[test]
+fn evictions_are_a_fault_while_they_repeat() {
+    let evicted = |minute: u32| {
+        format!(
+            "{{metadata: {{name: p{minute}, labels: {{a: b}}, creationTimestamp: '1970-01-01T00:{minute}:00Z',
+                ownerReferences: [{{apiVersion: apps/v1, kind: ReplicaSet, name: x, uid: {REPLICA_SET}, controller: true}}]}},
+              spec: {{nodeName: x}}, status: {{phase: Failed, reason: Evicted, message: full}}}}"
+        )
+    };
+    let set = (REPLICA_SET, "spec: {replicas: 1, selector: {matchLabels: {a: b}}}");
+    assert!(findings(&[READY, set, (POD, &evicted(57)), (POD, &evicted(58))]).contains("as were pods before it: full"));
+    assert!(!findings(&[READY, set, (POD, &evicted(58))]).contains("evicted"));
+    assert!(!findings(&[READY, set, (POD, &evicted(10)), (POD, &evicted(11))]).contains("evicted"));
 }
