@@ -46,6 +46,7 @@ pub const SHORT: Length = Length {
         "disks --seeds 500",
         "transfers --seeds 40",
         "promises --seeds 10",
+        "years --seeds 4",
     ],
     variables: &[],
     is_long: false,
@@ -62,6 +63,7 @@ pub const LONG: Length = Length {
         "disks --seeds 20000",
         "transfers --seeds 3000",
         "promises --seeds 500",
+        "years --seeds 200",
     ],
     variables: &[
         ("STEAD_HUGE_NUMBERS", "1500"),

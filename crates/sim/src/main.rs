@@ -4,7 +4,7 @@
 //! runs each seed twice and compares the results. `stead-sim servers` simulates several servers on etcd, and
 //! `stead-sim replicas` a replicated volume. `stead-sim copies` has restored objects and cloned machines, and
 //! `stead-sim transfers` moves and backups. `stead-sim promises` compares status with restores.
-//! `stead-sim disks` swaps and copies named disks.
+//! `stead-sim disks` swaps and copies named disks, and `stead-sim years` has hangs and wrong clocks.
 //! `stead-sim sabotage` shows that the checks find faults.
 //! Seeds are distributed over threads; each run is single-threaded.
 
@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use stead_sim::{Failure, Options, run, sabotage, transfers};
 
-const HELP: &str = "usage: stead-sim [meta | servers | recoveries | replicas | copies | disks | transfers | promises] [--seeds N] [--seed FIRST] [--jobs N] [--trace]\n       stead-sim sabotage";
+const HELP: &str = "usage: stead-sim [meta | servers | recoveries | replicas | copies | disks | transfers | promises | years] [--seeds N] [--seed FIRST] [--jobs N] [--trace]\n       stead-sim sabotage";
 
 /// A sabotage of transfers has to be found within so many seeds.
 const SABOTAGE_SEEDS_MAX: u64 = 400;
@@ -31,6 +31,7 @@ enum Simulation {
     Disks,
     Transfers,
     Promises,
+    Years,
 }
 
 struct Arguments {
@@ -62,6 +63,7 @@ fn arguments() -> Result<Arguments, String> {
             "disks" => given.simulation = Simulation::Disks,
             "transfers" => given.simulation = Simulation::Transfers,
             "promises" => given.simulation = Simulation::Promises,
+            "years" => given.simulation = Simulation::Years,
             "--trace" => given.is_loud = true,
             "--seeds" => given.seeds = number()?,
             "--jobs" => given.jobs = number()?.max(1),
@@ -95,6 +97,7 @@ fn check(seed: u64, given: &Arguments) -> Result<Counts, String> {
             [("starts", starts), ("restores", restores)].into()
         }
         Simulation::Promises => [("promises", transfers::promises::run(seed, None, given.is_loud)?)].into(),
+        Simulation::Years => [("days", transfers::years::run(seed, None, given.is_loud)?)].into(),
         Simulation::Disks => {
             let outcome = stead_sim::disks::run(seed, None)?;
             [("starts", outcome.starts), ("waits", outcome.waits), ("restores", outcome.restores)].into()

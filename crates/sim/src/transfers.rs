@@ -13,6 +13,7 @@ pub mod promises;
 mod repository;
 mod runner;
 mod sessions;
+pub mod years;
 
 use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp};
@@ -62,6 +63,10 @@ pub enum Sabotage {
     IgnoreRestores,
     /// Retention cannot tell a claim from its successor.
     ForgetClaims,
+    /// Status reports errors, and not the absence of success.
+    OnlyErrors,
+    /// The processes keep their timers when the clock is set back.
+    KeepTimers,
 }
 
 pub const SABOTAGES: [(Sabotage, &str); 5] = [

@@ -214,7 +214,7 @@ impl World {
         }
     }
 
-    fn replace_leader(&mut self, index: usize, head: Head, does_old_one_run_on: bool) {
+    pub(super) fn replace_leader(&mut self, index: usize, head: Head, does_old_one_run_on: bool) {
         let objects = does_old_one_run_on.then(|| self.objects());
         let until = self.now + self.rng.millis(0, 30_000);
         for job in &mut self.runner.jobs {

@@ -18,6 +18,8 @@ use super::{Checked, Sabotage, World};
 
 #[derive(Default)]
 pub struct Repository {
+    /// It answers no server, and gives no error.
+    pub hangs: bool,
     /// The members of each backup by its id, also of those without a record.
     parts: BTreeMap<String, BTreeMap<String, Data>>,
     pub committed: BTreeMap<String, Committed>,
@@ -64,7 +66,7 @@ impl World {
 
     pub(super) fn in_repository(&mut self, access: &Access, task: &Task) -> Result<Answer> {
         self.reach_bucket()?;
-        let Repository { parts, committed, restores } = &mut self.repository;
+        let Repository { parts, committed, restores, .. } = &mut self.repository;
         match task {
             Task::Open { .. } => {
                 let mut backups: Vec<Backup> = committed.values().map(|one| one.backup.clone()).collect();

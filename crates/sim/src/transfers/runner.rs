@@ -175,6 +175,7 @@ impl World {
                     world.obey(index, session, receive, waited)
                 })
             }
+            Call::Repository(..) if self.repository.hangs => Poll::Pending,
             Call::Repository(access, task) => Poll::Ready(self.in_repository(access, task)),
             Call::Write(_) => unreachable!("writes are not queued"),
         }
