@@ -33,6 +33,7 @@ pub fn advice(cluster: &Cluster, verb: &str) -> String {
 #[test]
 fn a_diverged_copy_is_a_problem_until_it_is_dismissed_or_taken() {
     let cluster = &sets::cluster("diverged", 2);
+    cluster.kubectl("create service clusterip db --clusterip None").ok();
     let mut set = sets::manifest(cluster, "db", &[]);
     set["spec"]["replicas"] = json!(1);
     set["spec"]["volumeClaimTemplates"] = json!([sets::claim("data"), sets::claim("wal")]);
