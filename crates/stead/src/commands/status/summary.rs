@@ -156,14 +156,19 @@ fn loss(parts: &[&Subject], hazard: Hazard, now: Timestamp) -> String {
     }
 }
 
+/// An application is only as proven as the least of its parts.
 fn drill(parts: &[&Subject]) -> String {
-    match parts.iter().find_map(|subject| subject.proof.as_ref()) {
-        _ if parts.iter().any(|subject| subject.drill_failure.is_some()) => "failed",
-        Some(proof) if proof.lacks_check => "started",
-        Some(_) => "proven",
-        None => "-",
-    }
-    .into()
+    let proofs = Vec::from_iter(parts.iter().filter_map(|subject| subject.proof.as_ref()));
+    let word = if parts.iter().any(|subject| subject.drill_failure.is_some()) {
+        "failed"
+    } else if proofs.is_empty() || proofs.len() < parts.len() {
+        "-"
+    } else if proofs.iter().any(|proof| proof.lacks_check) {
+        "started"
+    } else {
+        "proven"
+    };
+    word.into()
 }
 
 fn aligned(rows: &[[String; 8]]) -> Vec<String> {
