@@ -4,6 +4,7 @@
 //! was interrupted no server starts until it is repeated. Volumes that the checkpoint has left out, and static ones,
 //! stay as they are.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -21,8 +22,10 @@ use stead_host::workspace::Workspace;
 use stead_host::{LogDirectory, forget_identity, named_disks, volumes_disk, workspace, xfs_disk};
 use stead_io::files;
 use stead_kinds::persistentvolume::disks;
+use stead_planner::history::Restore;
 use stead_store_disk::exported;
 
+use super::catalog::notes;
 use super::lifecycle;
 use super::lifecycle::wait;
 use super::restore::objects;
@@ -110,6 +113,7 @@ pub fn reset(asked: &Reset) -> Result<()> {
     fs::File::open(data_dir)?.sync_all()?;
     drop(lock);
     start(data_dir, running)?;
+    notes::spread_elsewhere(Client::new(data_dir))?;
     wait::as_asked(data_dir, &asked.wait)?;
     tell!("the cluster is back at {name} ({} ms)", begun.elapsed().as_millis());
     Ok(())
@@ -158,7 +162,9 @@ impl Unpacked {
             is_same,
             "the cluster had other address ranges then; `stead restore` makes a new cluster of the checkpoint"
         );
-        objects::adapt(&record.join(exported::FILE), &Changes { restart_at: Some(revision), ..Changes::default() })?;
+        let restores = restores_of(&archive.contents.manifest);
+        let changes = Changes { restart_at: Some(revision), restores, ..Changes::default() };
+        objects::adapt(&record.join(exported::FILE), &changes)?;
         sync_file_systems(moves.iter().map(|(from, _)| from.clone()))?;
         Ok(Unpacked { workspace, manifest: archive.contents.manifest, moves })
     }
@@ -206,6 +212,14 @@ impl Unpacked {
         }
         Ok(sync_file_systems(workspace::all_volumes_directories(data_dir).chain([data_dir.to_owned()]))?)
     }
+}
+
+/// The backups since the checkpoint have data that the reset gives up.
+fn restores_of(manifest: &Manifest) -> BTreeMap<String, Restore> {
+    let to = manifest.time.unwrap_or(jiff::Timestamp::UNIX_EPOCH);
+    let restore = Restore { to, at: stead_io::clock::now(), left: None };
+    let replaced = manifest.volumes.iter().filter(|volume| volume.member.is_some() && volume.path.is_none());
+    replaced.map(|volume| (volume.name.clone(), restore.clone())).collect()
 }
 
 pub fn confirm_reset(asked: &Reset) -> Result<()> {

@@ -27,6 +27,25 @@ fn has(cluster: &Cluster, pod: &str, text: &str) {
 }
 
 #[test]
+fn no_restore_brings_back_what_a_reset_has_given_up() {
+    let cluster = &Cluster::up("reset-history");
+    let mut set = workload("StatefulSet", "db", pod(json!([])));
+    set["spec"]["volumeClaimTemplates"] = json!([sets::claim("data")]);
+    cluster.kubectl("create namespace shop").ok();
+    cluster.apply(&set.to_string());
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    write(cluster, "db-0", "seed");
+    cluster.stead("backup sts/db -n shop --to disk").ok();
+    cluster.stead("checkpoint seeded").ok();
+    write(cluster, "db-0", "experiment");
+    cluster.stead("backup sts/db -n shop --to disk").ok();
+    cluster.stead("reset seeded").ok();
+    cluster.kubectl("delete namespace shop").ok();
+    cluster.stead("restore sts/db -n shop --yes").says("data that a restore has since replaced");
+    has(cluster, "db-0", "seed");
+}
+
+#[test]
 fn a_set_goes_back_in_time_and_forth_again() {
     let cluster = &Cluster::up("in-place");
     cluster.kubectl("create namespace shop").ok();

@@ -159,6 +159,7 @@ fn the_record_of_replicas_is_validated_and_changed_by_a_command() {
     assert!(cluster.kubectl("annotate pv v stead.local/replicas-").fails().contains("may not be removed"));
     assert!(cluster.stead("volume promote c --node node-1").fails().contains("add --yes"));
     cluster.stead("volume promote c --node node-1 --yes").says("goes on with the replica on node-1");
+    cluster.kubectl("get pvc c -o yaml").says("stead.local/restored-data: 1970-01-01T00:00:00Z at ");
     assert!(cluster.stead("volume promote c --node node-1 --yes").fails().contains("has the primary already"));
 }
 

@@ -48,23 +48,41 @@ pub fn add_to_claim(client: Client, claim: &Key, to: Option<Timestamp>, left: Op
 
 /// Tells each place with backups what the claims have recorded. One that fails does not fail the restore.
 pub fn spread(client: Client, credentials: Option<&Path>) -> Result<()> {
-    let data_dir = client.data_dir;
-    let cluster = identity::of_running(data_dir)?.id;
+    let notes = of_claims(client)?;
+    if notes.is_empty() {
+        return Ok(());
+    }
+    report("this machine", add_to_directory(client.data_dir, &notes));
+    add_elsewhere(client.data_dir, credentials, &notes)
+}
+
+/// The same after a reset, which leaves no newer backup on the cluster's own disks.
+pub fn spread_elsewhere(client: Client) -> Result<()> {
+    let notes = of_claims(client)?;
+    if notes.is_empty() {
+        return Ok(());
+    }
+    add_elsewhere(client.data_dir, None, &notes)
+}
+
+fn of_claims(client: Client) -> Result<Notes> {
+    let cluster = identity::of_running(client.data_dir)?.id;
     let mut notes = Notes::new();
     for (key, claim) in local::read(client, "", &[CLAIM])? {
         notes.extend(History::of(&claim).notes(&cluster, &name_of(&key)));
     }
-    if notes.is_empty() {
-        return Ok(());
+    Ok(notes)
+}
+
+fn report(place: &str, outcome: Result<()>) {
+    if let Err(error) = outcome {
+        complain!("stead: back up now, because {place} still takes the data from before for the newest: {error:#}");
     }
-    let report = |place: &str, outcome: Result<()>| {
-        if let Err(error) = outcome {
-            complain!("stead: back up now, because {place} still takes the data from before for the newest: {error:#}");
-        }
-    };
+}
+
+fn add_elsewhere(data_dir: &Path, credentials: Option<&Path>, notes: &Notes) -> Result<()> {
     let task = Task::NoteRestores(notes.clone());
     let tell = |access: &Access| during("noting the restore", |watcher| access.run(&task, watcher));
-    report("this machine", add_to_directory(data_dir, &notes));
     let repositories = repository::of_cluster(data_dir)?;
     for access in &repositories {
         report(&access.url, tell(access));
@@ -73,7 +91,7 @@ pub fn spread(client: Client, credentials: Option<&Path>) -> Result<()> {
         if Access::is_url(&place) {
             report(&place, repository::open(data_dir, &place, credentials, false).and_then(|opened| tell(&opened.0)));
         } else {
-            report(&place, add_to_directory(Path::new(&place), &notes));
+            report(&place, add_to_directory(Path::new(&place), notes));
         }
     }
     Ok(())

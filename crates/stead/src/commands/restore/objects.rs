@@ -12,7 +12,7 @@ use stead_api::Key;
 use stead_control::facts::backup::MANAGED_BY;
 use stead_control::facts::cluster;
 use stead_control::names::{
-    CSI_NODE, DIRECTORY_PROVISIONER, IP_ADDRESS, LEASE, NAMESPACE, NODE, NODE_LEASES, POD, REPOSITORY,
+    CLAIM, CSI_NODE, DIRECTORY_PROVISIONER, IP_ADDRESS, LEASE, NAMESPACE, NODE, NODE_LEASES, POD, REPOSITORY,
     SNAPSHOT_CONTENT, VOLUME, VOLUME_MOVE,
 };
 use stead_json::{Value, json};
@@ -22,6 +22,7 @@ use stead_kinds::persistentvolume::identity::{self, Identity, Record, State};
 use stead_kinds::persistentvolume::moves::SEALED;
 use stead_kinds::persistentvolume::replicas::{PeerState, RECORD, REPLICATED, Replicas};
 use stead_kinds::persistentvolume::{COPY_FROM, SHARED_FROM, directory};
+use stead_planner::history::{History, RESTORED, Restore};
 use stead_planner::selection::Objects;
 use stead_store_disk::exported;
 
@@ -36,6 +37,8 @@ pub struct Changes {
     pub heir: Option<String>,
     /// For a reset: the store goes on from this revision, and no pod is ready.
     pub restart_at: Option<u64>,
+    /// For a reset: what the claim of each of these volumes records in its history.
+    pub restores: BTreeMap<String, Restore>,
     /// Whether no container of the cluster has ever run in this data directory.
     pub is_new_machine: bool,
     /// Whether the original is known to be lost, so that its schedules go on.
@@ -96,6 +99,7 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
         let is_concerned = |kind: &str| {
             [NAMESPACE, VOLUME, VOLUME_MOVE].contains(&kind)
                 || kind == POD && restarts_pods
+                || kind == CLAIM && !changes.restores.is_empty()
                 || !lost.is_empty() && [SNAPSHOT_CONTENT, POD, NODE, CSI_NODE, LEASE].contains(&kind)
         };
         let Some((key, Some(json))) = object.filter(|(key, _)| is_concerned(key.kind)) else {
@@ -207,6 +211,12 @@ fn adapted(key: &Key, mut value: Value, changes: &Changes, lost: &BTreeSet<Strin
         }
         SNAPSHOT_CONTENT if is_lost(&value["metadata"]["labels"][MANAGED_BY]) => {
             value["metadata"]["labels"][MANAGED_BY] = json!(changes.heir)
+        }
+        CLAIM => {
+            if let Some(restore) = value["spec"]["volumeName"].as_str().and_then(|name| changes.restores.get(name)) {
+                let history = History::of(&value).with(restore.clone());
+                value["metadata"]["annotations"][RESTORED] = json!(history.to_string());
+            }
         }
         VOLUME => adapt_volume(&mut value, changes.places.get(&*key.name), changes.heir.as_deref(), is_lost),
         _ => {}

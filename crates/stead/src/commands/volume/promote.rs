@@ -3,12 +3,15 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use stead_api::Key;
 use stead_cli::flags::Promote;
 use stead_client::{Client, encoded};
+use stead_control::names::CLAIM;
 use stead_json::json;
 use stead_kinds::machine::FENCED;
 use stead_kinds::persistentvolume::replicas::{Promotion, RECORD, Replicas};
 
+use crate::commands::catalog::notes;
 use crate::tell;
 use crate::terminal::confirm::Consent;
 
@@ -40,7 +43,10 @@ pub fn run(asked: &Promote) -> Result<()> {
     );
     let version = &volume["metadata"]["resourceVersion"];
     let patch = json!({"metadata": {"resourceVersion": version, "annotations": {RECORD: next.text()}}});
+    // Nobody knows since when this replica lacks writes, so each backup may have some that are now given up.
+    notes::add_to_claim(client, &Key::new(CLAIM, namespace, name), None, None)?;
     client.patch(&path, &patch)?;
+    notes::spread(client, None)?;
     tell!("{namespace}/{name} goes on with the replica on {node}; `stead status` shows its state");
     Ok(())
 }
