@@ -96,7 +96,7 @@ impl Runner {
         let keys =
             running.keys().filter_map(|other| if let Client::Controller(key) = other { Some(key) } else { None });
         if let Client::Controller(key) = &client
-            && !jobs::may_begin(key, keys)
+            && !jobs::may_begin(&server.snapshot(), key, keys)
         {
             return None;
         }

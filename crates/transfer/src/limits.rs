@@ -38,5 +38,5 @@ pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 pub const MOVES_MAX: usize = 32;
 pub const DRILLS_MAX: usize = 4;
 pub const GROUPS_MAX: usize = 16;
-/// A job with a repository takes memory on each machine.
+/// For each repository. Such a job takes memory on each machine.
 pub const REPOSITORY_JOBS_MAX: usize = 2;

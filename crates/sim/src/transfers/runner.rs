@@ -54,7 +54,7 @@ impl World {
     pub(super) fn run_jobs(&mut self) -> Checked {
         for key in std::mem::take(&mut self.runner.requested) {
             let own = self.runner.jobs.iter().filter(|job| job.deposed.is_none());
-            if jobs::may_begin(&key, own.map(|job| &job.key)) {
+            if jobs::may_begin(&self.objects(), &key, own.map(|job| &job.key)) {
                 self.begin_job(key);
             }
         }
