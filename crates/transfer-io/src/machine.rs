@@ -49,7 +49,7 @@ struct Machine<'a> {
     copier: Copier<'a>,
     mover: Mover<'a>,
     restorer: Restorer<'a>,
-    /// What this session copies from, for [`stall`].
+    /// The disks that this session works on, for [`stall`].
     part: String,
 }
 
@@ -82,13 +82,20 @@ impl<'a> Machine<'a> {
         }
     }
 
-    /// If a copy stalls, its job gets a failure and the session ends. Until the disk responds, copies of the same
+    /// If an order stalls, its job gets a failure and the session ends. Until the disk responds, orders for the same
     /// volumes fail at once.
     fn perform_with_deadline(&mut self, order: Order) -> Result<Answer> {
         match &order {
             Order::ReserveSnapshots(members) => {
                 let volumes = Vec::from_iter(members.iter().map(|member| member.from.as_str()));
                 self.part = format!("the disk of {}", volumes.join(" or "));
+            }
+            Order::Move(order) => self.work_on(format!("a disk of move {}", order.name))?,
+            Order::CheckRefill(refill) | Order::Refill { refill, .. } => {
+                self.work_on(format!("the disk of {}", refill.volume))?;
+            }
+            Order::Install { name, .. } | Order::FetchSnapshot { directory: name, .. } => {
+                self.work_on(format!("the disk of {name}"))?;
             }
             Order::Copy(_) | Order::DiscardSnapshots(_) | Order::Measure { .. } => stall::require(&self.part)?,
             Order::CloseGates | Order::Freeze | Order::Settle | Order::KeepSnapshots | Order::Stage => {}
@@ -103,6 +110,11 @@ impl<'a> Machine<'a> {
             stuck
         };
         stall::watch(STALL_MAX, || self.perform(order), give_up)?.ok_or_else(|| stall::error(&part))?
+    }
+
+    fn work_on(&mut self, part: String) -> Result<()> {
+        self.part = part;
+        Ok(stall::require(&self.part)?)
     }
 
     fn perform(&mut self, order: Order) -> Result<Answer> {
