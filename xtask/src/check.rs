@@ -79,9 +79,10 @@ pub const LONG: Length = Length {
 };
 
 /// The suites and filters of the ignored tests that a long run adds.
-const LONG_TESTS: [(&str, &[&str]); 4] = [
+const LONG_TESTS: [(&str, &[&str]); 5] = [
     ("system", &["kubelet::migration", "lessons_without_root"]),
     ("system", &["manual::"]),
+    ("system", &["silence::"]),
     ("package", &[]),
     ("clients", &["--skip", "outside_"]),
 ];

@@ -97,6 +97,7 @@ mod set_rollouts;
 mod set_volumes;
 mod sets;
 mod shrinking;
+mod silence;
 mod site;
 mod site_addresses;
 mod slow_starts;
