@@ -12,8 +12,10 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use k8s_openapi::api::core::v1::Pod;
 use stead_api::{AdmissionOutput, Request, Status, Verb};
 use stead_apiserver::{LogQuery, Reply, StreamPlan};
+use stead_control::names::POD;
 use stead_host::log::{LogFollow, LogOptions};
 use stead_host::{ExecRequest, Host, Streams as HostStreams};
 use stead_io::task;
@@ -329,7 +331,7 @@ pub async fn read(server: &Arc<Server>, plan: StreamPlan) -> Result<Response<Out
         limit_bytes: query.limit_bytes,
         stream: None,
     };
-    let container = attempt(&host, &plan, query.previous)?;
+    let container = attempt(server, &host, &plan, query.previous)?;
     let path = host.log_path(&container).ok_or_else(|| not_started(&plan))?;
     let ended = server.ends.follow(&container);
     if host.has_ended(&container) {
@@ -355,15 +357,25 @@ pub async fn read(server: &Arc<Server>, plan: StreamPlan) -> Result<Response<Out
 }
 
 /// The attempt whose log is requested.
-fn attempt(host: &Host, plan: &StreamPlan, is_previous: bool) -> Result<ContainerRef, Status> {
+fn attempt(server: &Server, host: &Host, plan: &StreamPlan, is_previous: bool) -> Result<ContainerRef, Status> {
     let Some(last) = current(host, plan) else {
         return Err(if is_previous { no_previous(plan) } else { not_started(plan) });
     };
-    if !is_previous {
+    if !is_previous || host.has_ended(&last) && awaits_restart(server, plan) {
         return Ok(last);
     }
     let before = last.attempt.checked_sub(1).map(|attempt| ContainerRef { attempt, ..last });
     before.filter(|container| host.log_path(container).is_some()).ok_or_else(|| no_previous(plan))
+}
+
+/// The previous log is that of the status' `lastState`, which during a back-off is the newest attempt.
+fn awaits_restart(server: &Server, plan: &StreamPlan) -> bool {
+    let head = server.plane.head();
+    let Some(pod) = head.store.snapshot.find(POD, &plan.resource.namespace, &plan.resource.name) else { return false };
+    let pod = pod.view::<Pod>();
+    let Some(status) = &pod.status else { return false };
+    let mut all = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
+    all.any(|one| one.name == plan.container && one.state.as_ref().is_some_and(|state| state.waiting.is_some()))
 }
 
 fn no_previous(plan: &StreamPlan) -> Status {
