@@ -18,7 +18,7 @@ pub enum Outcome {
     NotRequested,
     Running,
     Succeeded,
-    Failed { why: String, requested_at: Timestamp },
+    Failed { why: String, requested_at: Timestamp, lacked_container: bool },
 }
 
 /// The outcome of a hook for one occasion.
@@ -30,6 +30,7 @@ pub fn outcome(view: &View, pod: &Object, hook: &Hook, occasion: &str, plan: &mu
     let failed = |why: &str| Outcome::Failed {
         why: format!("{} failed in pod {}: {why}", hook.name, pod.key.name),
         requested_at: request.requested_at,
+        lacked_container: why == request.not_running(),
     };
     let deadline = facts::after(request.requested_at, i64::from(request.timeout_seconds) + ANSWER_SECONDS);
     match request.answer(&name, &pod.view()) {

@@ -36,6 +36,11 @@ impl HookRequest {
         format!("Request{}", self.requested_at.as_nanosecond())
     }
 
+    /// The message of the answer if the command could not begin.
+    pub fn not_running(&self) -> String {
+        format!("container {} is not running", self.container)
+    }
+
     pub fn answer<'p>(&self, name: &str, pod: &'p Pod) -> Option<&'p PodCondition> {
         pod.status.as_ref()?.conditions.as_ref()?.iter().find(|one| one.type_ == name && one.reason == Some(self.id()))
     }

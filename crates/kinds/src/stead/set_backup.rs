@@ -144,6 +144,9 @@ pub struct BackupStatus {
     /// The claims that the pods mount and that are not copied.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub left_out: Vec<LeftOut>,
+    /// A line for each hook that could not run, because its pod was down.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missed_hooks: Vec<String>,
     /// The StatefulSet as it was.
     #[cfg_attr(test, schemars(with = "serde_json::Value"))]
     pub stateful_set: Value,
@@ -356,6 +359,7 @@ impl RetainedRecord {
             ordinals: status.ordinals,
             addresses: status.addresses,
             left_out: status.left_out,
+            missed_hooks: status.missed_hooks,
             stateful_set: status.stateful_set,
             service: status.service,
             configuration: status.configuration,

@@ -61,7 +61,7 @@ pub fn begin(pod: &mut PodState, now: Timestamp) -> Option<Action> {
         });
     let mut hook = RequestedHook { name: name.into(), request, answer: None };
     if action.is_none() {
-        hook.finish(Some(format!("container {} is not running", hook.request.container)), now);
+        hook.finish(Some(hook.request.not_running()), now);
     }
     pod.requested_hook = Some(Box::new(hook));
     action

@@ -58,6 +58,7 @@ mod losses;
 mod machines;
 mod manifests;
 mod manual;
+mod members;
 mod minikube;
 mod monitoring;
 mod moved;

@@ -5,8 +5,8 @@
 //! cannot be restored.
 //!
 //! Guarantees: a set has one backup under way at a time. Nothing is copied unless the first hook has succeeded in every
-//! pod. The second hook runs whatever has failed, also if the backup is deleted meanwhile. A failed backup keeps no
-//! snapshots. An object that does not decode is left alone, and its condition Ready says why.
+//! pod that is up. The second hook runs whatever has failed, also if the backup is deleted meanwhile. A failed backup
+//! keeps no snapshots. An object that does not decode is left alone, and its condition Ready says why.
 
 mod addresses;
 mod apart;
@@ -15,6 +15,7 @@ pub mod configuration;
 mod contents;
 pub mod drill;
 pub mod duties;
+mod hooks;
 mod hooks_only;
 mod renaming;
 pub mod repository;
@@ -29,22 +30,19 @@ mod tests;
 use stead_api::{Key, Object, Quantity};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
-use stead_kinds::statefulset::options::{Hook, Hooks};
 use stead_kinds::stead::condition::{Condition, READY, REFUSED, UNREADABLE};
 use stead_kinds::stead::repository::RepositoryStatus;
-use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, CopiedClaim, SetBackup};
+use stead_kinds::stead::set_backup::{BackupStatus, CopiedClaim, SetBackup};
 use stead_kinds::stead::{Phase, Phased};
 use stead_store::Event;
 
-use crate::controllers::storage::volume::group_snapshot::MEMBERS_MAX;
-use crate::controllers::workloads::statefulset::set::Set;
+use self::hooks::Moment;
 use crate::facts::backup::schedule_of;
 use crate::facts::matching::NEEDS_SOURCE;
 use crate::facts::names::{CLAIM, GROUP_SNAPSHOT, NAMESPACE, POD, REPOSITORY, SET_BACKUP, SNAPSHOT, STATEFUL_SET};
 use crate::facts::{self, finalizers};
 use crate::index::links::Link;
 use crate::plan::group::Group;
-use crate::plan::hook::{self, Outcome};
 use crate::plan::{Controller, Note, Plan, RefusalCondition, Settles, View, Watch};
 
 /// Keeps a backup until the pods are resumed.
@@ -212,7 +210,7 @@ fn advance(view: &View, backup: &Object, state: &mut SetBackup, plan: &mut Plan)
         }
         Phase::Resuming => {
             let failure = state.status.message.clone();
-            return match run_in_sets(&sets, backup, |hooks| &hooks.after_snapshot, plan) {
+            return match hooks::run(&sets, backup, Moment::AfterSnapshot, &mut state.status, plan) {
                 Ok(false) => (Phase::Resuming, failure),
                 Ok(true) if failure.is_none() && state.spec.repository.is_some() => (Phase::Uploading, None),
                 outcome => failure
@@ -223,55 +221,14 @@ fn advance(view: &View, backup: &Object, state: &mut SetBackup, plan: &mut Plan)
         _ if backup.meta.is_deleting() => return (Phase::Resuming, Some("the backup was deleted".into())),
         // The pods must not wait between their hooks until a quota allows the snapshots.
         _ if refusal.is_some() => return (Phase::Resuming, refusal),
-        Phase::Preparing => {
-            (Phase::Preparing, Phase::Copying, run_in_sets(&sets, backup, |hooks| &hooks.before_snapshot, plan))
-        }
+        Phase::Preparing => (
+            Phase::Preparing,
+            Phase::Copying,
+            hooks::run(&sets, backup, Moment::BeforeSnapshot, &mut state.status, plan),
+        ),
         _ => (Phase::Copying, Phase::Resuming, snapshots::take(view, backup, state, plan)),
     };
     outcome.map_or_else(|why| (Phase::Resuming, Some(why)), |is_done| (if is_done { next } else { same }, None))
-}
-
-fn run_in_sets(
-    sets: &[Set],
-    backup: &Object,
-    hook: fn(&Hooks) -> &Option<Hook>,
-    plan: &mut Plan,
-) -> Result<bool, String> {
-    let outcomes =
-        Vec::from_iter(sets.iter().map(|set| run_in_pods(set, backup, hook(&set.options.hooks).as_ref(), plan)));
-    if outcomes.contains(&Ok(false)) {
-        return Ok(false);
-    }
-    outcomes.into_iter().find(Result::is_err).unwrap_or(Ok(true))
-}
-
-/// Runs a hook in the pods of a backup. Returns whether it has ended in all, and a failure only then.
-fn run_in_pods(set: &Set, backup: &Object, hook: Option<&Hook>, plan: &mut Plan) -> Result<bool, String> {
-    let Some(hook) = hook else { return Ok(true) };
-    let ordinals = match BackupSpec::of(backup) {
-        Ok(BackupSpec { application: Some(_), .. }) => set.replica_ordinals().take(MEMBERS_MAX).collect(),
-        _ => BackupStatus::of(backup).replicas(),
-    };
-    let mut is_over = true;
-    let mut failure = None;
-    // The volumes of a replica without a pod on a node are at rest, and no node would answer for it.
-    let pods = ordinals.into_iter().filter_map(|ordinal| set.view.get(POD, set.namespace(), &set.pod_name(ordinal)));
-    for pod in pods.filter(|pod| facts::is_controlled_by(pod, &set.object.meta.uid)) {
-        if pod.field("spec.nodeName").is_none_or(str::is_empty) {
-            continue;
-        }
-        match hook::outcome(&set.view, pod, hook, &backup.meta.uid, plan) {
-            Outcome::Succeeded => continue,
-            Outcome::Failed { why, .. } => {
-                failure = failure.or(Some(why));
-                continue;
-            }
-            Outcome::NotRequested => hook::request(&set.view, pod, hook, &backup.meta.uid, plan),
-            Outcome::Running => {}
-        }
-        is_over = false;
-    }
-    failure.filter(|_| is_over).map_or(Ok(is_over), Err)
 }
 
 /// Makes a new claim start with a volume of a backup's status, and at least as large.

@@ -207,5 +207,6 @@ pub fn left_out(status: &BackupStatus) -> Option<String> {
         lines.push(format!("claim {claim} {fate}: {reason}"));
     }
     lines.extend(super::configuration::left_out(status));
+    lines.extend_from_slice(&status.missed_hooks);
     (!lines.is_empty()).then(|| lines.join("; "))
 }

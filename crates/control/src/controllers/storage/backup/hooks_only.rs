@@ -10,7 +10,8 @@ use stead_api::{Key, Object};
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
 
-use super::{RESUME, contents, is_under_way, run_in_pods, show};
+use super::hooks::{self, Moment};
+use super::{RESUME, contents, is_under_way, show};
 use crate::controllers::workloads::statefulset::set::Set;
 use crate::facts::backup::{HOOKS_ONLY, RELEASED};
 use crate::facts::names::{POD, SET_BACKUP, STATEFUL_SET};
@@ -56,6 +57,7 @@ pub fn reconcile(view: &View, backup: &Object, state: SetBackup) -> Plan {
                 message.get_or_insert(why);
                 if phase == Phase::Resuming { Phase::Resumed } else { Phase::Resuming }
             });
+            let message = message.or_else(|| status.missed_hooks.first().cloned());
             show(view, backup, status, next, message, &mut plan);
         }
     }
@@ -64,8 +66,9 @@ pub fn reconcile(view: &View, backup: &Object, state: SetBackup) -> Plan {
 
 /// Does the work of a phase, and returns the next.
 fn advance(set: &Set, backup: &Object, status: &mut BackupStatus, plan: &mut Plan) -> Result<Phase, String> {
-    let hooks = &set.options.hooks;
-    Ok(match status.phase {
+    let sets = std::slice::from_ref(set);
+    let phase = status.phase;
+    Ok(match phase {
         Phase::Pending if contents::check_rivals(&set.view, backup, &[]).is_err() => Phase::Pending,
         Phase::Pending => {
             let pods = set.view.owned(&set.object.meta.uid).filter(|owned| owned.key.kind == POD);
@@ -73,9 +76,9 @@ fn advance(set: &Set, backup: &Object, status: &mut BackupStatus, plan: &mut Pla
             status.ordinals = ordinals.collect();
             Phase::Preparing
         }
-        Phase::Preparing if !run_in_pods(set, backup, hooks.before_snapshot.as_ref(), plan)? => Phase::Preparing,
+        Phase::Preparing if !hooks::run(sets, backup, Moment::BeforeSnapshot, status, plan)? => Phase::Preparing,
         Phase::Preparing | Phase::Copying => Phase::Copying,
-        _ if run_in_pods(set, backup, hooks.after_snapshot.as_ref(), plan)? => Phase::Resumed,
+        _ if hooks::run(sets, backup, Moment::AfterSnapshot, status, plan)? => Phase::Resumed,
         _ => Phase::Resuming,
     })
 }

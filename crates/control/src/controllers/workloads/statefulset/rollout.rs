@@ -102,7 +102,7 @@ pub fn has_handed_over(set: &Set, member: &Member, plan: &mut Plan) -> bool {
             "Switchover",
             format!("Asking the leader {} to hand over", member.object.key.name),
         )),
-        Outcome::Failed { why, requested_at } => {
+        Outcome::Failed { why, requested_at, .. } => {
             plan.note(note(set, false, "FailedSwitchover", why));
             let again = facts::after(requested_at, SWITCHOVER_RETRY_SECONDS);
             if again > set.view.now {

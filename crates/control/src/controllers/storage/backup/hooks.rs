@@ -1,0 +1,91 @@
+//! Runs the hooks of a backup in the pods of its sets.
+//!
+//! A member that is down must not keep the others from their backup. Its volume is copied as a power cut would leave
+//! it, and the status names the hook that it has missed.
+
+use stead_api::Object;
+use stead_kinds::statefulset::options::{Hook, Hooks};
+use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus};
+
+use crate::controllers::storage::volume::group_snapshot::MEMBERS_MAX;
+use crate::controllers::workloads::statefulset::set::Set;
+use crate::facts;
+use crate::facts::names::POD;
+use crate::plan::Plan;
+use crate::plan::hook::{self, Outcome};
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Moment {
+    BeforeSnapshot,
+    AfterSnapshot,
+}
+
+impl Moment {
+    fn hook(self, hooks: &Hooks) -> Option<&Hook> {
+        match self {
+            Moment::BeforeSnapshot => hooks.before_snapshot.as_ref(),
+            Moment::AfterSnapshot => hooks.after_snapshot.as_ref(),
+        }
+    }
+}
+
+/// Returns whether the hook has ended in all pods, and a failure only then.
+pub fn run(
+    sets: &[Set],
+    backup: &Object,
+    moment: Moment,
+    status: &mut BackupStatus,
+    plan: &mut Plan,
+) -> Result<bool, String> {
+    let mut is_over = true;
+    let mut failure = None;
+    let mut missed = Vec::new();
+    for set in sets {
+        let Some(hook) = moment.hook(&set.options.hooks) else { continue };
+        for pod in pods_of(set, backup) {
+            match hook::outcome(&set.view, pod, hook, &backup.meta.uid, plan) {
+                Outcome::Succeeded => {}
+                Outcome::Failed { lacked_container, .. } if lacked_container || is_down(set, pod, backup, plan) => {
+                    missed.push(format!("{} could not run in pod {}, which was down", hook.name, pod.key.name));
+                }
+                Outcome::Failed { why, .. } => failure = failure.or(Some(why)),
+                Outcome::NotRequested => {
+                    hook::request(&set.view, pod, hook, &backup.meta.uid, plan);
+                    is_over = false;
+                }
+                Outcome::Running => is_over = false,
+            }
+        }
+    }
+    if !is_over {
+        return Ok(false);
+    }
+    status.missed_hooks.append(&mut missed);
+    failure.map_or(Ok(true), Err)
+}
+
+/// The volumes of a replica without a pod on a node are at rest, and no node would answer for it.
+fn pods_of<'a>(set: &Set<'a>, backup: &Object) -> Vec<&'a Object> {
+    let ordinals = match BackupSpec::of(backup) {
+        Ok(BackupSpec { application: Some(_), .. }) => set.replica_ordinals().take(MEMBERS_MAX).collect(),
+        _ => BackupStatus::of(backup).replicas(),
+    };
+    let mut pods = Vec::new();
+    for ordinal in ordinals {
+        if let Some(pod) = set.view.get(POD, set.namespace(), &set.pod_name(ordinal))
+            && facts::is_controlled_by(pod, &set.object.meta.uid)
+            && pod.field("spec.nodeName").is_some_and(|node| !node.is_empty())
+        {
+            pods.push(&**pod);
+        }
+    }
+    pods
+}
+
+/// A pod in which the first hook has succeeded may be unready because of that hook, and then needs the second.
+fn is_down(set: &Set, pod: &Object, backup: &Object, plan: &mut Plan) -> bool {
+    let is_ready = facts::pod_condition(&pod.view(), "Ready").is_some_and(|ready| ready.status == "True");
+    let first = set.options.hooks.before_snapshot.as_ref();
+    let first = first.map(|hook| hook::outcome(&set.view, pod, hook, &backup.meta.uid, plan));
+    !is_ready && first != Some(Outcome::Succeeded)
+}
