@@ -14,6 +14,8 @@ use crate::{Advice, Cluster, PATIENCE_SECONDS, advice, note_unless, text, with_l
 const MEMORY_BYTES_MIN: i64 = 1 << 20;
 /// A container that was killed looks healthy until the next time.
 const KILL_REMEMBERED_SECONDS: i64 = 120;
+/// After a longer run, the kubelet too forgets the crashes before it.
+const START_SECONDS_MAX: i64 = 600;
 /// An Event that keeps repeating is written only every few minutes.
 const EVENT_GAP_SECONDS: i64 = 600;
 /// After this time, somebody should look at a container that others wait for.
@@ -147,7 +149,8 @@ fn ended(cluster: &Cluster, pod: &Object, value: &Value, status: &Value) -> Opti
     let end = state.get("terminated").or(status["lastState"].get("terminated"))?;
     let (spec, code) = (specs(value).find(|spec| spec["name"] == name)?, end["exitCode"].as_i64()?);
     let is_running = state["running"].is_object();
-    if is_running && cluster.seconds_since(&end["finishedAt"]) > KILL_REMEMBERED_SECONDS {
+    let is_crashing = is_running && repeats_slow_crash(cluster, status, end);
+    if is_running && !is_crashing && cluster.seconds_since(&end["finishedAt"]) > KILL_REMEMBERED_SECONDS {
         return None;
     }
     if matches!(text(&end["reason"]), "OOMKilled" | "StartError")
@@ -194,6 +197,11 @@ fn ended(cluster: &Cluster, pod: &Object, value: &Value, status: &Value) -> Opti
     let log = format!("kubectl -n {} logs {} -c {name}", &*pod.key.namespace, &*pod.key.name);
     let script = script_fault(cluster, pod, value, spec, code).or_else(|| split_script(spec)).unwrap_or_default();
     let advice = match (code, text(&value["spec"]["restartPolicy"])) {
+        _ if is_crashing => {
+            let advice =
+                advice!("keeps crashing: container {name} exited with code {code}{script}", "read its log: {log} -p");
+            return with_log(advice, name, true);
+        }
         _ if is_running => None,
         _ if end["reason"] == "StartError" => return not_started(name, spec, text(&end["message"])),
         (0, "Always") if is_main && is_repeated => advice!(
@@ -209,6 +217,18 @@ fn ended(cluster: &Cluster, pod: &Object, value: &Value, status: &Value) -> Opti
         _ => advice!("keeps crashing: container {name} exited with code {code}{script}", "read its log: {log}"),
     };
     with_log(advice, name, false)
+}
+
+/// Whether a container has crashed during its start more than once, and has not got further in this run yet.
+fn repeats_slow_crash(cluster: &Cluster, status: &Value, end: &Value) -> bool {
+    let lasted = cluster.seconds_since(&end["startedAt"]).saturating_sub(cluster.seconds_since(&end["finishedAt"]));
+    let has_run = cluster.seconds_since(&status["state"]["running"]["startedAt"]);
+    status["ready"] != true
+        && status["restartCount"].as_i64() > Some(1)
+        && end["reason"] == "Error"
+        && end["exitCode"].as_i64().is_some_and(|code| !AFTER_SIGNAL.contains(&code))
+        && lasted <= START_SECONDS_MAX
+        && has_run <= lasted + KILL_REMEMBERED_SECONDS
 }
 
 /// A shell reports a script as "not found" if the script's first line is wrong, so the log alone would mislead.

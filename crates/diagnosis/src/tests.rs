@@ -199,3 +199,19 @@ fn evictions_are_a_fault_while_they_repeat() {
     assert!(!findings(&[READY, set, (POD, &evicted(58))]).contains("evicted"));
     assert!(!findings(&[READY, set, (POD, &evicted(10)), (POD, &evicted(11))]).contains("evicted"));
 }
+
+#[test]
+fn a_slow_crash_is_named_while_the_next_run_lasts() {
+    let found = |restarts: u32, began: &str, again: &str| {
+        let pod = format!(
+            "spec: {{nodeName: x, containers: [{{name: c}}]}}\n\
+             status: {{containerStatuses: [{{name: c, restartCount: {restarts}, state: {{running: {{startedAt: '1970-01-01T00:{again}Z'}}}},
+               lastState: {{terminated: {{reason: Error, exitCode: 3, startedAt: '1970-01-01T00:{began}Z', finishedAt: '1970-01-01T00:50:00Z'}}}}}}]}}"
+        );
+        findings(&[READY, (POD, &pod)])
+    };
+    assert_eq!(found(2, "49:00", "59:30"), "Pod keeps crashing: container c exited with code 3. ");
+    assert_eq!(found(1, "49:00", "59:30"), "", "one crash");
+    assert_eq!(found(2, "10:00", "59:30"), "", "the last run had served for long");
+    assert_eq!(found(2, "49:00", "51:00"), "", "this run has got further");
+}
