@@ -23,6 +23,8 @@ pub const TRANSFERS: &str = "stead.local/transfers-volumes";
 pub const KEEP_VOLUMES: &str = "stead.local/keep-volumes";
 /// On a volume that has left a cordoned node: the name of that node. The volume may move once more to spread its set.
 pub const DISPLACED_FROM: &str = "stead.local/displaced-from";
+/// On a volume that got its node before any pod asked for it. It follows until a pod has used it.
+pub const UNPLACED: &str = "stead.local/unplaced";
 
 /// Whether a volume is a directory that only one node can use.
 pub fn is_movable(volume: &Object) -> bool {
@@ -32,8 +34,12 @@ pub fn is_movable(volume: &Object) -> bool {
 }
 
 pub fn follows(claim: &Object, volume: &Object) -> bool {
-    claim.meta.annotation(FOLLOW_POD).or(volume.meta.annotation(FOLLOW_POD)) == Some("true")
-        && !claim.meta.is_deleting()
+    let is_asked = claim.meta.annotation(FOLLOW_POD).or(volume.meta.annotation(FOLLOW_POD)) == Some("true");
+    (is_asked || is_unplaced(volume)) && !claim.meta.is_deleting()
+}
+
+pub fn is_unplaced(volume: &Object) -> bool {
+    volume.meta.annotation(UNPLACED).is_some() && !super::directory::is_made(volume)
 }
 
 pub fn transfers(node: &Object) -> bool {

@@ -120,7 +120,9 @@ fn follow_unschedulable<'a>(view: &View<'a>, pod: &'a Arc<Object>, plan: &mut Pl
         if let Some(failed) = failed_by_hand(view, &load) {
             return return_to(load.source, pod, &failed, plan);
         }
-        let has_waited = users::is_cordoned(load.source) || facts::after(created, PATIENCE_SECONDS) <= view.now;
+        let has_waited = users::is_cordoned(load.source)
+            || facts::after(created, PATIENCE_SECONDS) <= view.now
+            || load.bound.iter().all(|(_, volume)| moves::is_unplaced(volume));
         if has_waited && is_held_back(pod) && is_due(view, &bound) && is_free_to_go(view, &load) {
             return request(view, &load.bound, plan);
         }

@@ -14,7 +14,7 @@ use stead_json::{Value, json};
 use stead_kinds::machine::{JOINED, has_joined};
 use stead_kinds::persistentvolume::directory::{COPY_FROM_REPOSITORY, place};
 use stead_kinds::persistentvolume::disks;
-use stead_kinds::persistentvolume::moves::FOLLOW_POD;
+use stead_kinds::persistentvolume::moves::{FOLLOW_POD, UNPLACED};
 use stead_kinds::persistentvolume::replicas::REPLICATED;
 use stead_kinds::persistentvolume::{COPY_FROM, ENFORCE_SIZE, SHARED_FROM};
 
@@ -89,6 +89,10 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
         volume["metadata"]["annotations"][REPLICATED] = json!(seconds.to_string());
     } else if follows && !is_shared {
         volume["metadata"]["annotations"][FOLLOW_POD] = json!("true");
+    }
+    let is_immediate = selected_node(claim).or(view.selected_node).is_none();
+    if is_immediate && source.is_none() && !is_shared && rebuild_after.is_none() && class.allowed_topologies.is_none() {
+        volume["metadata"]["annotations"][UNPLACED] = json!("true");
     }
     if let Some(source) = &source {
         volume["metadata"]["annotations"][COPY_OF] = json!(source.directory);

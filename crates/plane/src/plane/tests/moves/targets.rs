@@ -110,3 +110,20 @@ fn a_stopped_pod_waits_for_a_failing_job_only_without_an_alternative() {
     site.wait(5);
     assert_eq!(site.the_move().to, "c");
 }
+
+#[test]
+fn a_volume_that_no_pod_has_used_goes_where_its_pod_fits() {
+    let mut site = Site { world: World::new(), silent: Vec::new() };
+    site.join("a");
+    site.patch_node("a", json!({"spec": {"taints": [{"key": "reserved", "effect": "NoSchedule"}]}}));
+    let class = json!({"metadata": {"name": "fast"}, "provisioner": "k8s.io/minikube-hostpath"});
+    site.world.create("/apis/storage.k8s.io/v1/storageclasses", class);
+    let mut set = web(1);
+    set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"] = json!("fast");
+    site.world.create(SETS, set);
+    site.run(5);
+    assert_eq!(site.world.value(CLAIM, "data-web-0")["status"]["phase"], "Bound");
+    site.join("b");
+    site.run(30);
+    assert_eq!(site.node_of("web-0"), "b", "{:?}", site.moves());
+}
