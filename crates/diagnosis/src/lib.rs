@@ -25,6 +25,7 @@ mod selection;
 mod storage;
 #[cfg(test)]
 mod tests;
+mod velero;
 mod workloads;
 
 use std::collections::BTreeSet;
@@ -50,7 +51,7 @@ const OWNERS_MAX: usize = 3;
 type Rule = fn(&Cluster, &Object, &Value) -> Option<Advice>;
 
 /// Causes come before their effects.
-const RULES: [(KindName, &str, Rule); 30] = [
+const RULES: [(KindName, &str, Rule); 31] = [
     (NODE, "Node", nodes::node),
     (NODE, "Node", nodes::volume_disks),
     (NODE, "Node", drains::data_left),
@@ -62,6 +63,7 @@ const RULES: [(KindName, &str, Rule); 30] = [
     (REPOSITORY, "BackupRepository", storage::repository),
     (SET_BACKUP, "SetBackup", storage::backup),
     (SET_RESTORE, "SetRestore", storage::restore),
+    (velero::BACKUP, "Backup", velero::backup),
     (STATEFUL_SET, "StatefulSet", workloads::dependencies),
     (STATEFUL_SET, "StatefulSet", workloads::stateful_set),
     (STATEFUL_SET, "StatefulSet", network::governing_service),

@@ -215,3 +215,19 @@ fn a_slow_crash_is_named_while_the_next_run_lasts() {
     assert_eq!(found(2, "10:00", "59:30"), "", "the last run had served for long");
     assert_eq!(found(2, "49:00", "51:00"), "", "this run has got further");
 }
+
+#[test]
+fn a_backup_of_velero_that_counts_on_snapshots_is_empty() {
+    let spec = stead_json::json!({"claimRef": {"namespace": "shop", "name": "x"}});
+    let volume = stead_kinds::persistentvolume::directory::volume_of_existing("/x".as_ref(), "x", spec).to_string();
+    let backup = |spec: &str| format!("{{spec: {{{spec}}}, status: {{phase: Completed}}}}");
+    let found = |spec: &str| findings(&[(VOLUME, &volume), (velero::BACKUP, &backup(spec))]);
+    for spec in ["", "includedNamespaces: ['*']", "includedNamespaces: [shop], snapshotVolumes: true"] {
+        assert!(found(spec).starts_with("Backup has no data of its claims"), "{spec}");
+    }
+    for spec in ["defaultVolumesToFsBackup: true", "snapshotVolumes: false", "excludedNamespaces: [shop]"] {
+        assert_eq!(found(spec), "", "{spec}");
+    }
+    let later = "{metadata: {name: later, creationTimestamp: THEN}, spec: {defaultVolumesToFsBackup: true}, status: {phase: Completed}}";
+    assert_eq!(findings(&[(VOLUME, &volume), (velero::BACKUP, &backup("")), (velero::BACKUP, later)]), "");
+}

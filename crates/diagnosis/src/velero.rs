@@ -1,0 +1,57 @@
+//! Velero takes snapshots only of volumes with `spec.csi`. It passes over directories, and calls that Completed.
+
+use stead_api::{KindName, Object};
+use stead_control::facts::list;
+use stead_control::is_directory;
+use stead_control::names::VOLUME;
+use stead_json::Value;
+
+use crate::{Advice, Cluster, advice, text};
+
+pub const BACKUP: KindName = "backups.velero.io";
+const FILE_BACKUP: KindName = "podvolumebackups.velero.io";
+const SCHEDULE: &str = "velero.io/schedule-name";
+
+pub fn backup(cluster: &Cluster, backup: &Object, value: &Value) -> Option<Advice> {
+    let spec = &value["spec"];
+    let counts_on_snapshots = spec["snapshotVolumes"] != false && spec["defaultVolumesToFsBackup"] != true;
+    if !counts_on_snapshots || !has_ended(value) || is_superseded(cluster, backup) {
+        return None;
+    }
+    // Pods can also ask for the backup of their files one by one.
+    if cluster.snapshot.owned(&backup.meta.uid).any(|owned| owned.key.kind == FILE_BACKUP) {
+        return None;
+    }
+    let is_missed = |volume: &Object| {
+        is_directory(volume)
+            && volume.meta.creation_timestamp <= backup.meta.creation_timestamp
+            && volume.value()["spec"]["claimRef"]["namespace"].as_str().is_some_and(|name| includes(spec, name))
+    };
+    cluster.snapshot.list(VOLUME, "").find(|volume| is_missed(volume))?;
+    advice!(
+        "has no data of its claims, because Velero takes snapshots only of CSI volumes",
+        "back up with `velero backup create --default-volumes-to-fs-backup` and Velero's node agent, or use `stead protect`"
+    )
+}
+
+fn has_ended(backup: &Value) -> bool {
+    matches!(text(&backup["status"]["phase"]), "Completed" | "PartiallyFailed")
+}
+
+/// The newest backup of a schedule speaks for it, as does the newest without one.
+fn is_superseded(cluster: &Cluster, backup: &Object) -> bool {
+    cluster.snapshot.list(BACKUP, &backup.key.namespace).any(|other| {
+        other.meta.label(SCHEDULE) == backup.meta.label(SCHEDULE)
+            && other.meta.creation_timestamp > backup.meta.creation_timestamp
+            && has_ended(&other.value())
+    })
+}
+
+fn includes(spec: &Value, namespace: &str) -> bool {
+    let matches = |pattern: &Value| match text(pattern).split_once('*') {
+        Some((start, end)) => namespace.starts_with(start) && namespace.ends_with(end),
+        None => *pattern == namespace,
+    };
+    let included = list(&spec["includedNamespaces"]);
+    (included.is_empty() || included.iter().any(matches)) && !list(&spec["excludedNamespaces"]).iter().any(matches)
+}
