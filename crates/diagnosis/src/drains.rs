@@ -1,11 +1,12 @@
 //! What drains leave behind: data on a cordoned machine, and replicas that share a node.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use stead_api::Object;
 use stead_control::drain;
 use stead_control::facts::list;
-use stead_control::names::NODE;
+use stead_control::names::{NODE, POD};
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory::bound_to;
 use stead_kinds::persistentvolume::moves::{self, DISPLACED_FROM};
@@ -27,13 +28,35 @@ pub fn data_left(cluster: &Cluster, node: &Object, _: &Value) -> Option<Advice> 
     )
 }
 
-/// A volume keeps the mark of a drain only while its pod is nearer to the others than it asks for.
 pub fn gathered(cluster: &Cluster, set: &Object, value: &Value) -> Option<Advice> {
     if cluster.snapshot.count(NODE) < 2 || list(&value["spec"]["volumeClaimTemplates"]).is_empty() {
         return None;
     }
+    let crowd = crowd_among(cluster, cluster.pods_of(set))?;
+    let name = &set.key.name;
+    let namespace = &set.key.namespace;
+    advice!("wants its pods apart, but {crowd}", "if that lasts: stead volume rebalance {name} -n {namespace}")
+}
+
+/// The kind of their owner has no rules, so the first pod of an operator speaks for all.
+pub fn gathered_of_operator(cluster: &Cluster, pod: &Object, _: &Value) -> Option<Advice> {
+    let owner = pod.meta.controller().filter(|_| moves::is_of_operator(pod))?;
+    let namespace = &pod.key.namespace;
+    let pods =
+        || cluster.snapshot.owned(&owner.uid).filter(|one| one.key.kind == POD && one.key.namespace == *namespace);
+    pods().next().filter(|first| first.key == pod.key)?;
+    let crowd = crowd_among(cluster, pods())?;
+    let application = format!("{}/{}", owner.kind.to_lowercase(), owner.name);
+    advice!(
+        "belongs to {application}, which wants its pods apart, but {crowd}",
+        "if that lasts: stead volume rebalance {application} -n {namespace}"
+    )
+}
+
+/// A volume keeps the mark of a drain only while its pod is nearer to the others than it asks for.
+fn crowd_among<'a>(cluster: &Cluster, pods: impl Iterator<Item = &'a Arc<Object>>) -> Option<String> {
     let mut by_node: BTreeMap<&str, Vec<&Object>> = BTreeMap::new();
-    for pod in cluster.pods_of(set) {
+    for pod in pods {
         if let Some(node) = pod.field("spec.nodeName").filter(|node| !node.is_empty()) {
             by_node.entry(node).or_default().push(pod);
         }
@@ -52,12 +75,7 @@ pub fn gathered(cluster: &Cluster, set: &Object, value: &Value) -> Option<Advice
     for (node, pods) in by_node.iter().filter(|(_, pods)| pods.len() > 1) {
         if let Some(origin) = pods.iter().find_map(origin_if_a_node_is_free) {
             let names = joined(pods.iter().map(|pod| pod.key.name.to_string()));
-            let name = &set.key.name;
-            let namespace = &set.key.namespace;
-            return advice!(
-                "wants its pods apart, but {names} share node {node} since {origin} was drained",
-                "if that lasts: stead volume rebalance {name} -n {namespace}"
-            );
+            return Some(format!("{names} share node {node} since {origin} was drained"));
         }
     }
     None

@@ -51,7 +51,7 @@ const OWNERS_MAX: usize = 3;
 type Rule = fn(&Cluster, &Object, &Value) -> Option<Advice>;
 
 /// Causes come before their effects.
-const RULES: [(KindName, &str, Rule); 31] = [
+const RULES: [(KindName, &str, Rule); 32] = [
     (NODE, "Node", nodes::node),
     (NODE, "Node", nodes::volume_disks),
     (NODE, "Node", drains::data_left),
@@ -83,6 +83,7 @@ const RULES: [(KindName, &str, Rule); 31] = [
     (INGRESS, "Ingress", network::ingress),
     (INGRESS, "Ingress", network::certificate),
     (POD, "Pod", pods::pod),
+    (POD, "Pod", drains::gathered_of_operator),
 ];
 
 pub struct Cluster<'a> {

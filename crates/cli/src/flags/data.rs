@@ -189,11 +189,11 @@ pub enum Volumes {
     Dismiss(Dismiss),
     /// Go on with one replica of a replicated claim, and give up the writes that only the other has
     Promote(Promote),
-    /// Spread the replicas of StatefulSets over the nodes again, one at a time and within their disruption budgets
+    /// Spread the members of applications over the nodes again, one at a time and within their disruption budgets
     Rebalance {
-        /// Name of a StatefulSet; without one, all of the namespace
+        /// A StatefulSet, or an operator's KIND/NAME; without one, all of the namespace
         set: Option<String>,
-        /// Namespace of the StatefulSets
+        /// Namespace of the applications
         #[arg(long, short, value_name = "NAME", default_value = "default")]
         namespace: String,
         #[command(flatten)]

@@ -50,3 +50,10 @@ pub fn transfers(node: &Object) -> bool {
 pub fn is_replaced(pod: &Object) -> bool {
     pod.meta.controller().is_some_and(|owner| !matches!(owner.kind.as_str(), "DaemonSet" | "Node"))
 }
+
+/// Whether a custom resource controls the pod itself, without a workload between them.
+pub fn is_of_operator(pod: &Object) -> bool {
+    let group = pod.meta.controller().and_then(|owner| owner.api_version.split_once('/'));
+    // Only the group of a custom resource has a dot.
+    group.is_some_and(|(group, _)| group.contains('.'))
+}

@@ -17,6 +17,7 @@ use stead_kinds::stead::repository::{BackupRepository, Mode, RepositorySpec, Rep
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus};
 use stead_planner::application::{loaded_images, objects_of};
 use stead_planner::claims::{KINDS, claims_in, part_of};
+use stead_planner::selection::Objects;
 use stead_planner::target::{SET, Target};
 use stead_safety::protection::{self, Protection};
 
@@ -209,8 +210,12 @@ pub fn check_targets(client: Client, protection: &Protection) -> Result<()> {
     repository.map_or(Ok(()), |name| check_repository(client, name, &target.namespace))
 }
 
-/// The server also follows the owners of owners, which may be of any kind.
 pub fn has_claims(client: Client, target: &Target) -> Result<bool> {
+    Ok(!part_of(&claims_in(&application_objects(client, target)?), target).is_empty())
+}
+
+/// The objects that tell which claims a target has. The owners of owners may be of any kind.
+pub fn application_objects(client: Client, target: &Target) -> Result<Objects> {
     let mut objects = local::read(client, &target.namespace, &KINDS)?;
     if !target.has_built_in_kind() {
         for definition in client.objects_in(CUSTOM_RESOURCE, "").unwrap_or_default() {
@@ -223,7 +228,7 @@ pub fn has_claims(client: Client, target: &Target) -> Result<bool> {
             }
         }
     }
-    Ok(!part_of(&claims_in(&objects), target).is_empty())
+    Ok(objects)
 }
 
 fn check_set(client: Client, namespace: &str, set: &str) -> Result<()> {

@@ -1,5 +1,5 @@
-//! Spreads a StatefulSet again after drains have gathered its replicas. Its keys are the volumes that drains have
-//! moved.
+//! Spreads the pods of a StatefulSet or of an operator again after drains have gathered them. Its keys are the volumes
+//! that drains have moved.
 //!
 //! Guarantees: one replica of a set moves at a time, only while all are ready, and only if its disruption budget
 //! allows the eviction. The leader stays. A volume loses its mark by this move, so nothing moves back and forth.
@@ -8,19 +8,19 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use stead_api::{Key, Object};
+use stead_api::{Key, KindName, Object};
 use stead_apiserver::drain;
 use stead_kinds::defaulting::put;
-use stead_kinds::persistentvolume::moves::{DISPLACED_FROM, Move, MoveSpec, Phase};
+use stead_kinds::persistentvolume::moves::{DISPLACED_FROM, Move, MoveSpec, Phase, is_of_operator};
 use stead_kinds::statefulset::options::Options;
 use stead_store::Event;
 
 use super::moves::load::{Load, is_open};
 use super::{moves, users};
-use crate::facts::names::{DISRUPTION_BUDGET, NODE, POD, STATEFUL_SET, VOLUME};
+use crate::facts::names::{CLAIM, DISRUPTION_BUDGET, NODE, POD, STATEFUL_SET, VOLUME};
 use crate::facts::{self, Availability};
 use crate::index::links::Link;
-use crate::plan::lookup::{claim_of_volume, controlled};
+use crate::plan::lookup::claim_of_volume;
 use crate::plan::{Controller, Plan, Settles, View, Watch};
 
 /// While the set is not ready for a move.
@@ -62,7 +62,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let Some(pod) = load.running().pop() else { return plan };
     plan.wake(facts::after(view.now, RETRY_SECONDS));
     let Some(trial) = users::trial(view, pod) else { return plan };
-    if !trial.is_crowded_on(&load.source.key.name) || set_of(view, pod).is_none() {
+    if !trial.is_crowded_on(&load.source.key.name) || set_of(view, pod).is_none() && !is_of_operator(pod) {
         let mut value = volume.value();
         put(&mut value["metadata"]["annotations"], DISPLACED_FROM, None);
         plan.update(VOLUME, value);
@@ -94,34 +94,56 @@ fn set_of<'a>(view: &View<'a>, pod: &Object) -> Option<&'a Arc<Object>> {
 /// A pod that may be moved to spread its set.
 pub(super) struct Replica<'a> {
     pod: &'a Arc<Object>,
-    set: &'a Arc<Object>,
+    /// The uid of its controller.
+    owner: &'a str,
+    /// `None` for the pod of an operator.
+    set: Option<&'a Arc<Object>>,
     options: Options,
 }
 
 impl<'a> Replica<'a> {
     pub fn of(view: &View<'a>, load: &Load<'a>) -> Result<Replica<'a>, String> {
         let &[pod] = load.running().as_slice() else { return Err("it is not in use by exactly one pod".into()) };
-        let set = set_of(view, pod).ok_or_else(|| format!("pod {} belongs to no StatefulSet", pod.key.name))?;
-        let options = Options::of(&set.view());
+        let set = set_of(view, pod);
+        let Some(owner) = pod.meta.controller().filter(|_| set.is_some() || is_of_operator(pod)) else {
+            return Err(format!("pod {} belongs to no StatefulSet and to no operator", pod.key.name));
+        };
+        let options = set.map(|set| Options::of(&set.view())).unwrap_or_default();
         if options.leader.as_ref().is_some_and(|leader| leader.matches(&pod.meta.labels)) {
             return Err(format!("pod {} is the leader", pod.key.name));
         }
-        Ok(Replica { pod, set, options })
+        Ok(Replica { pod, owner: &owner.uid, set, options })
+    }
+
+    fn owned<'v>(&self, view: &View<'v>, kind: KindName) -> impl Iterator<Item = &'v Arc<Object>> {
+        let namespace = &self.pod.key.namespace;
+        view.owned(self.owner).filter(move |one| {
+            one.key.kind == kind && one.key.namespace == *namespace && facts::is_controlled_by(one, self.owner)
+        })
     }
 
     /// Why the set cannot spare the pod now.
     pub fn obstacle(&self, view: &View) -> Option<String> {
-        let name = &self.set.key.name;
-        let set = self.set.view::<StatefulSet>();
-        let spec = set.spec.as_ref()?;
-        if self.options.is_paused {
-            return Some(format!("StatefulSet {name} is paused"));
+        let pods: Vec<&Arc<Object>> = self.owned(view, POD).filter(|pod| !facts::is_finished(&pod.view())).collect();
+        let mut seconds = READY_SECONDS_MIN;
+        if let Some(set) = self.set {
+            let name = &set.key.name;
+            let set = set.view::<StatefulSet>();
+            let spec = set.spec.as_ref()?;
+            if self.options.is_paused {
+                return Some(format!("StatefulSet {name} is paused"));
+            }
+            if i32::try_from(pods.len()).ok() != spec.replicas {
+                return Some(format!("StatefulSet {name} does not have its number of pods"));
+            }
+            seconds = seconds.max(spec.min_ready_seconds.unwrap_or(0));
+        } else {
+            // Only the operator knows its number of pods. A claim without a pod shows that one is missing.
+            let is_unused = |claim: &&Arc<Object>| view.index.scheduling.storage.users_of(&claim.key).next().is_none();
+            if let Some(claim) = self.owned(view, CLAIM).find(is_unused) {
+                return Some(format!("claim {} has no pod", claim.key.name));
+            }
         }
-        let pods = controlled(view, POD, self.set);
-        if i32::try_from(pods.len()).ok() != spec.replicas {
-            return Some(format!("StatefulSet {name} does not have its number of pods"));
-        }
-        let seconds = spec.min_ready_seconds.unwrap_or(0).max(READY_SECONDS_MIN);
         for pod in pods {
             if pod.meta.is_deleting() || facts::availability(&pod.view(), seconds, view.now) != Availability::Available
             {
@@ -146,7 +168,7 @@ impl<'a> Replica<'a> {
         let other = moving.find(|other| {
             other.key != self.pod.key
                 && other.key.namespace == self.pod.key.namespace
-                && facts::is_controlled_by(other, &self.set.meta.uid)
+                && facts::is_controlled_by(other, self.owner)
         })?;
         Some(format!("pod {} is moving", other.key.name))
     }

@@ -95,3 +95,32 @@ fn other_sets_spread_only_on_request() {
         assert_eq!(site.moves()["web-0"].message, "pod web-0 is the leader");
     }
 }
+
+#[test]
+fn the_pods_of_an_operator_are_spread_like_those_of_a_set() {
+    let mut site = gathered(rather_apart());
+    let owner =
+        json!({"apiVersion": "example.com/v1", "kind": "Database", "name": "web", "uid": "1", "controller": true});
+    let mut templates = Vec::new();
+    for name in REPLICAS {
+        site.world.merge_patch(&format!("{PODS}/{name}"), json!({"metadata": {"ownerReferences": [owner]}}));
+        let mut pod = site.world.value(POD, name);
+        pod["metadata"] = json!({"name": name, "labels": {"app": "web"}, "ownerReferences": [owner]});
+        pod["spec"].as_object_mut().unwrap().remove("nodeName");
+        templates.push((name, pod));
+    }
+    let orphan = json!({"propagationPolicy": "Orphan"});
+    site.ask(Verb::Delete, &format!("{SETS}/web"), orphan).unwrap();
+    site.uncordon("a");
+    site.uncordon("b");
+    for _ in 0..24 {
+        site.run(5);
+        let running = site.world.names(POD);
+        let missing = Vec::from_iter(templates.iter().filter(|(name, _)| !running.contains(name)));
+        assert!(missing.len() <= 1, "only {running} are left");
+        for (_, pod) in missing {
+            site.world.create(PODS, pod.clone());
+        }
+    }
+    assert_eq!(nodes_in_use(&site), 3, "{:?}", site.moves());
+}
