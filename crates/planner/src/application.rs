@@ -22,7 +22,7 @@ use stead_store::Snapshot;
 use crate::claims::{claims_in, key_of, part_of, pod_spec};
 use crate::selection::{Objects, controller, is_built_in, is_schedule};
 use crate::target::Target;
-use crate::{definitions, list};
+use crate::{coordination, definitions, list};
 
 const ROLE: KindName = "roles.rbac.authorization.k8s.io";
 const ROLE_BINDING: KindName = "rolebindings.rbac.authorization.k8s.io";
@@ -129,7 +129,7 @@ struct Links<'a> {
     selectors: Vec<LabelSelector>,
 }
 
-fn labels_of(object: &Value) -> TextMap {
+pub(crate) fn labels_of(object: &Value) -> TextMap {
     let labels = object["metadata"]["labels"].as_object().into_iter().flatten();
     labels.filter_map(|(label, value)| Some((label.clone(), value.as_str()?))).collect()
 }
@@ -213,6 +213,9 @@ impl<'a> Links<'a> {
             SERVICE => self.selects(&json!({"matchLabels": spec["selector"]})),
             DISRUPTION_BUDGET => spec["selector"].is_object() && self.selects(&spec["selector"]),
             NETWORK_POLICY => self.selects(&spec["podSelector"]),
+            _ if coordination::has_state(key.kind, object) => {
+                self.selectors.iter().any(|one| one.matches(&labels_of(object)))
+            }
             ROLE_BINDING => list(&object["subjects"]).iter().any(is_chosen),
             AUTOSCALER => is_chosen(&spec["scaleTargetRef"]),
             INGRESS => {

@@ -3,6 +3,7 @@
 pub mod application;
 pub mod claims;
 pub mod clusters;
+pub mod coordination;
 pub mod copies;
 pub mod definitions;
 pub mod history;

@@ -6,12 +6,15 @@
 use stead_api::{Key, KindName, intern};
 use stead_control::configuration;
 use stead_control::facts::list;
-use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, NAMESPACE, SERVICE, SERVICE_ACCOUNT, STATEFUL_SET, VOLUME};
+use stead_control::names::{
+    CLAIM, CONFIG_MAP, DIRECTORY_PROVISIONER, ENDPOINTS, NAMESPACE, SERVICE, SERVICE_ACCOUNT, STATEFUL_SET, VOLUME,
+};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupStatus, CopiedClaim, SetBackup};
 use stead_planner::claims::{claims_in, key_of};
+use stead_planner::coordination;
 use stead_planner::point::{Extent, Point};
 use stead_planner::selection::Objects;
 
@@ -46,6 +49,9 @@ pub fn overlay(objects: &mut Objects, key: &Key, newer: &Value) {
         objects.insert(key.clone(), newer.clone());
         return;
     };
+    if coordination::has_state(key.kind, newer) {
+        return coordination::put_state(known, newer);
+    }
     let fields: &[&str] = if key.kind == STATEFUL_SET { &["spec"] } else { &["data", "binaryData"] };
     for field in fields {
         put(known, field, newer.get(*field).cloned());
@@ -122,6 +128,10 @@ impl Saved {
         }
         for account in status.companions.iter().filter(|one| one["kind"] == "ServiceAccount") {
             add(SERVICE_ACCOUNT, account["metadata"]["name"].as_str().unwrap_or_default(), account.clone());
+        }
+        for object in &status.coordination {
+            let kind = if object["kind"] == "ConfigMap" { CONFIG_MAP } else { ENDPOINTS };
+            add(kind, object["metadata"]["name"].as_str().unwrap_or_default(), object.clone());
         }
         for (entry, data) in status.configuration.iter().zip(list(configuration)).filter(|(_, data)| data.is_object()) {
             let mut object = configuration::data_of(data);

@@ -186,6 +186,7 @@ pub(super) fn guard(ctx: &Context, request: &Request, pending: &PendingWrite) ->
         "drillError",
         "drillResult",
         "companions",
+        "coordination",
         "lastProvenRestoreTime",
         "wasChecked",
         "check",

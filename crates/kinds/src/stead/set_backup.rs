@@ -160,6 +160,10 @@ pub struct BackupStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(test, schemars(with = "Vec<serde_json::Value>"))]
     pub companions: Vec<Value>,
+    /// The Endpoints and ConfigMaps in whose annotations the members keep their leader, as they were.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(test, schemars(with = "Vec<serde_json::Value>"))]
+    pub coordination: Vec<Value>,
     /// The id of the backup in its repository.
     pub id: Option<String>,
     /// The cluster that has made the backup. Only the record in a SetRestore's status has this.
@@ -354,6 +358,7 @@ impl RetainedRecord {
             start_time: status.start_time,
             data_time: status.data_time,
             companions: status.companions,
+            coordination: status.coordination,
             size: status.size,
             volumes: status.volumes,
             ordinals: status.ordinals,

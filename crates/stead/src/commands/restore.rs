@@ -11,6 +11,7 @@ mod application;
 pub mod arguments;
 pub mod claim_data;
 mod claims;
+mod coordination;
 pub mod creation;
 pub mod directories;
 pub(crate) mod extract;

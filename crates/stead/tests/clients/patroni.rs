@@ -110,6 +110,21 @@ fn patroni_keeps_a_leader_and_what_was_written() {
     the_control_plane_may_die(&cluster);
     it_is_updated_resized_rolled_back_and_shrunk(&cluster);
     nothing_is_lost(&cluster);
+    it_has_a_leader_after_a_restore(&cluster);
+}
+
+/// Members that are a megabyte of WAL behind the position in their Endpoints refuse to lead.
+fn it_has_a_leader_after_a_restore(cluster: &Cluster) {
+    cluster.stead("backup sts/pg").ok();
+    let before = cluster.value("endpoints pg", "{.metadata.annotations.optime}");
+    query(cluster, &leader(cluster), "create table later as select generate_series(1, 100000); drop table numbers")
+        .ok();
+    let optime = "kubectl get endpoints pg -o jsonpath={.metadata.annotations.optime}";
+    cluster.eventually(&format!("[ $({optime}) -gt $(({before} + 2000000)) ]"));
+    cluster
+        .stead("restore sts/pg --yes")
+        .says("give endpoints/pg, in which the members coordinate, the state of that time");
+    cluster.eventually("kubectl exec pg-0 -- psql postgres://postgres:secret@pg -c 'insert into numbers values (0)'");
 }
 
 /// How many members follow, how many of them have all that was accepted, and the term. A copy being taken would count
@@ -186,7 +201,10 @@ fn its_copies_run_beside_it(cluster: &Cluster) {
     let write =
         r#"psql postgres://postgres:secret@pg -c "update numbers set number = -number returning 1" | grep rows"#;
     cluster.stead(&format!("protect sts/pg --schedule @yearly --check '{write}'")).ok();
-    cluster.eventually("stead status --data-dir data | grep 'a restore was proven'");
+    // The copy recovers from a crash and fails over, with the processor time that the original leaves.
+    let is_proven = "stead status --data-dir data | grep 'a restore was proven'";
+    let wait = format!("until {is_proven}; do sleep 2; done > /dev/null");
+    assert!(cluster.shell_within("300", &wait).status().unwrap().success(), "{}", cluster.stead("why sts/pg"));
     cluster.stead("sandbox create copy sts/pg").ok();
     cluster.eventually(&format!("kubectl --context sandbox-copy exec pg-0 -- {write}"));
     cluster.stead("sandbox delete copy").ok();

@@ -205,6 +205,7 @@ fn advance(view: &View, backup: &Object, state: &mut SetBackup, plan: &mut Plan)
             if facts::backup::made_for(backup).is_none() {
                 configuration::take(view, backup, &mut state.status, plan);
                 companions::record(view, backup, state);
+                companions::record_coordination(view, backup, state);
             }
             return (Phase::Preparing, None);
         }

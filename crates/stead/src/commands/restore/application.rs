@@ -1,7 +1,7 @@
 //! `stead restore sts/db`: shows the plan for an application or a namespace, asks, and carries it out.
 //!
 //! Claims that exist get their data in place (`in_place.rs`), and what is missing is created (`part.rs`). Other objects
-//! stay as they are, except that a custom resource gets the status that belongs to the data.
+//! stay as they are, except for the state that belongs to the data (`owner_status.rs`, `coordination.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -22,7 +22,7 @@ use super::directories::Directories;
 use super::in_place::InPlace;
 use super::owner_status::{self, OwnerStatus};
 use super::part::Part;
-use super::{MANAGER, addresses, arguments, creation};
+use super::{MANAGER, addresses, arguments, coordination, creation};
 use crate::commands::backups;
 use crate::commands::catalog::assembly::Assembly;
 use crate::commands::catalog::entry::{Entry, Holder};
@@ -93,6 +93,8 @@ struct Work<'a> {
     existing: BTreeMap<String, &'a Entry>,
     in_place: InPlace<'a>,
     statuses: Vec<OwnerStatus>,
+    /// The objects whose annotations have the state of members that are replaced.
+    outdated: BTreeSet<Key>,
     missing: Vec<Key>,
     steps: Vec<String>,
     remarks: Vec<String>,
@@ -115,7 +117,9 @@ impl<'a> Work<'a> {
             in_place.undo = None;
         }
         let statuses = owner_status::find(client, &existing, &mut in_place.owner_statuses)?;
-        let mut work = Work { assembly, existing, in_place, statuses, missing: Vec::new(), steps: Vec::new(), remarks };
+        let outdated = coordination::outdated(client, &assembly)?;
+        let mut work =
+            Work { assembly, existing, in_place, statuses, outdated, missing: Vec::new(), steps: Vec::new(), remarks };
         work.compare_objects(client)?;
         work.list_steps();
         work.remarks.extend(addresses::plan(client, work.old_addresses(), &work.in_place.pods()?)?.refusals);
@@ -201,6 +205,10 @@ impl<'a> Work<'a> {
             self.steps.insert(0, format!("stop the pods of these claims, and {fate}"));
         }
         self.steps.extend(self.statuses.iter().map(|status| format!("give {} its status of that time", status.owner)));
+        for key in &self.outdated {
+            let state = if contents.objects.contains_key(key) { "the state of that time" } else { "no state" };
+            self.steps.push(format!("give {}/{}, in which the members coordinate, {state}", key.kind, key.name));
+        }
         let others = self.missing.iter().filter(|key| key.kind != CLAIM || !plan.sources.contains_key(&name_of(key)));
         let others = Vec::from_iter(others.map(|key| Target::of(&contents.objects[key]).to_string()));
         if !others.is_empty() {
@@ -248,6 +256,10 @@ impl<'a> Work<'a> {
         }
         for status in &self.statuses {
             status.write(client).context("the pods wait until this command is run again")?;
+        }
+        for key in &self.outdated {
+            coordination::put_back(client, &self.assembly, key)
+                .context("the pods wait until this command is run again")?;
         }
         let created =
             part.create(contents, directories, namespace).inspect_err(|_| drop(directories.delete_leftovers()));

@@ -16,6 +16,7 @@ use stead_kinds::pod::confinement::confine;
 use stead_kinds::workload::dependency::DEPENDS_ON;
 use stead_planner::application::{objects_of, references};
 use stead_planner::claims::pod_spec;
+use stead_planner::coordination;
 use stead_planner::selection::{Objects, controller, is_built_in};
 use stead_planner::target::Target;
 use stead_transfer::saved::{is_whole, overlay, volume_key};
@@ -49,6 +50,8 @@ pub fn of_running(client: Client, target: &Target) -> Result<Objects> {
 /// A backup on the cluster's disks has only the set and its configuration. A restore finds the rest in place, so a
 /// sandbox gets that as it is today. A drill has to show what the backup lacks of the configuration.
 pub fn add_running(saved: &mut Objects, mut running: Objects, is_drill: bool) {
+    // Today's leader does not fit the data.
+    running.retain(|key, object| !coordination::has_state(key.kind, object) || saved.contains_key(key));
     if is_drill {
         let named = Vec::from_iter(saved.values().flat_map(references));
         running.retain(|key, _| {

@@ -6,6 +6,7 @@ use stead_api::Object;
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
+use stead_planner::coordination;
 
 use super::configuration::{kind_of, may_copy};
 use super::restore::RESTORED_BY;
@@ -35,6 +36,26 @@ pub fn record(view: &View, backup: &Object, state: &mut SetBackup) {
         }
     }
     state.status.companions = companions;
+}
+
+/// The state is read before the data, so that it names no position which the volumes lack.
+pub fn record_coordination(view: &View, backup: &Object, state: &mut SetBackup) {
+    let sets = super::contents::sets_of(view, backup, state).unwrap_or_default();
+    let kinds = coordination::KINDS.into_iter().filter(|kind| *kind != CONFIG_MAP || may_copy(backup, CONFIG_MAP));
+    let mut all = Vec::new();
+    for object in kinds.flat_map(|kind| view.list(kind, &backup.key.namespace)) {
+        // A ConfigMap may be large, so it is decoded only if it has labels.
+        if !object.meta.labels.is_empty()
+            && let value = object.value()
+            && sets.iter().any(|set| coordination::is_of(&set.value, object.key.kind, &value))
+        {
+            all.push(coordination::outline(&value));
+        }
+    }
+    let bytes: usize = all.iter().map(|one| one.to_bytes().len()).sum();
+    if state.spec.ordinal.is_none() && bytes <= BYTES_MAX {
+        state.status.coordination = all;
+    }
 }
 
 fn outline(object: &Object) -> Value {
