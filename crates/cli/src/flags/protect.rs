@@ -28,6 +28,9 @@ pub struct Protect {
     /// A shell command that has to succeed in each restored pod of a drill
     #[arg(long, value_name = "COMMAND")]
     pub check: Option<String>,
+    /// A shell command that a drill runs in each restored pod before that is ready, such as one that unseals it
+    #[arg(long, value_name = "COMMAND")]
+    pub prepare: Option<String>,
     /// Print the manifest, and change nothing
     #[arg(long)]
     pub print: bool,

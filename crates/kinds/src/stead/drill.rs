@@ -16,14 +16,17 @@ pub const REPEAT_AFTER_SECONDS: i64 = 2;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
-#[cfg_attr(test, schemars(transform = rule("has(self.command) || !has(self.container)", "container needs a command")))]
+#[cfg_attr(test, schemars(transform = rule("has(self.command) || has(self.prepare) || !has(self.container)", "container needs a command")))]
 pub struct DrillSpec {
     /// When the newest backup is tried. The default is after each backup.
     pub schedule: Option<String>,
     /// Has to succeed in each restored pod with a claim. It is repeated until it does.
     #[cfg_attr(test, schemars(length(min = 1, max = 32), inner(length(max = 4096))))]
     pub command: Option<Vec<String>>,
-    /// Where the command runs. The default is the first container.
+    /// Runs in each restored pod as soon as its container does, and is repeated until it succeeds or the pod is ready.
+    #[cfg_attr(test, schemars(length(min = 1, max = 32), inner(length(max = 4096))))]
+    pub prepare: Option<Vec<String>>,
+    /// Where the commands run. The default is the first container.
     pub container: Option<String>,
     /// For the restore and the command together. The default is 1800, and a command that fails is then repeated for
     /// only 60 seconds.
@@ -32,6 +35,10 @@ pub struct DrillSpec {
 }
 
 impl DrillSpec {
+    pub fn has_commands(&self) -> bool {
+        self.command.is_some() || self.prepare.is_some()
+    }
+
     pub fn timeout(&self) -> u32 {
         self.timeout_seconds.unwrap_or(TIMEOUT_SECONDS_DEFAULT)
     }

@@ -212,7 +212,8 @@ impl SetBackup {
         let own = self.spec.drill.clone().unwrap_or_default();
         match self.status.check.clone().filter(|_| own.command.is_none()) {
             Some(recorded) => {
-                DrillSpec { timeout_seconds: own.timeout_seconds.or(recorded.timeout_seconds), ..recorded }
+                let timeout_seconds = own.timeout_seconds.or(recorded.timeout_seconds);
+                DrillSpec { timeout_seconds, prepare: own.prepare.or(recorded.prepare), ..recorded }
             }
             None => own,
         }

@@ -82,7 +82,7 @@ pub fn run(asked: &Protect) -> Result<()> {
 
 fn protect_cluster(asked: &Protect, name: &str) -> Result<()> {
     ensure!(
-        !asked.print && asked.check.is_none() && asked.namespace.is_none(),
+        !asked.print && asked.check.is_none() && asked.prepare.is_none() && asked.namespace.is_none(),
         "the cluster takes only --to, --schedule and --keep"
     );
     let client = Client::new(&asked.cluster.data_dir);
@@ -193,6 +193,10 @@ fn customize(schedule: &mut Value, asked: &Protect, protection: &Protection) -> 
     }
     if let Some(command) = &asked.check {
         spec.drill.get_or_insert_with(stead_safety::protection::weekly_drill).command =
+            Some(vec!["sh".into(), "-c".into(), command.clone()]);
+    }
+    if let Some(command) = &asked.prepare {
+        spec.drill.get_or_insert_with(stead_safety::protection::weekly_drill).prepare =
             Some(vec!["sh".into(), "-c".into(), command.clone()]);
     }
     Ok(spec.write_to(schedule)?)

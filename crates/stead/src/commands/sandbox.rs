@@ -29,7 +29,7 @@ use crate::terminal::table::Table;
 use crate::{complain, tell};
 
 /// The names of the sandboxes of drills begin with this.
-const OF_DRILL: &str = "drill-";
+pub const OF_DRILL: &str = "drill-";
 
 pub fn run(asked: &Sandboxes) -> Result<()> {
     let parent = &asked.cluster().data_dir;

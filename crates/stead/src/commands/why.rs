@@ -1,5 +1,6 @@
 //! Prints the server's findings, for `stead why`, `stead status` and `--wait`.
 
+mod drills;
 mod log;
 
 use std::collections::BTreeMap;
@@ -8,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use stead_cli::flags::Why;
 use stead_client::routes::findings::{Explanation, Finding};
 use stead_client::{Client, kubeconfig};
+use stead_planner::target::Target;
 
 use crate::tell;
 
@@ -59,12 +61,15 @@ pub fn why(asked: &Why) -> Result<()> {
     let object = asked.object.join("/");
     let (kind, name) = object.split_once('/').with_context(|| format!("name the kind, too: stead why pod/{object}"))?;
     let namespace = asked.namespace.clone().or_else(|| Some(kubeconfig::access::find(None, data_dir).ok()?.namespace));
-    let mut answer = Client::new(data_dir).explain(kind, namespace.as_deref().unwrap_or("default"), name)?;
+    let namespace = namespace.as_deref().unwrap_or("default");
+    let mut answer = Client::new(data_dir).explain(kind, namespace, name)?;
     for list in [&mut answer.items, &mut answer.notes] {
         for index in shown(list) {
             log::attach(data_dir, &mut list[index]);
         }
     }
+    // The user may not see backups, and a drill may end at any moment.
+    answer.notes.extend(drills::notes(Client::new(data_dir), &Target::new(kind, namespace, name)).unwrap_or_default());
     super::doctor::paths::warn_of_known(data_dir);
     match asked.output {
         Some(_) => tell!("{:#}", stead_json::to_value(&answer)?),

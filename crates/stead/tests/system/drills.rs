@@ -86,3 +86,20 @@ fn a_drill_proves_a_backup_in_isolation_and_leaves_nothing() {
     assert_eq!(cluster.value("secret pw", "{.data.PW}"), "c2VzYW1l");
     assert!(!cluster.kubectl("get setbackups,setrestores,configmaps,events -o json").ok().contains("c2VzYW1l"));
 }
+
+#[test]
+fn a_drill_that_waits_is_explained_and_can_unseal_its_pods() {
+    let cluster = &sets::cluster("sealed-drill", 1);
+    let mut set = sets::manifest(cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(1);
+    set["spec"]["template"]["spec"]["containers"][0]["readinessProbe"]["exec"]["command"][2] = json!("/dev/unsealed");
+    cluster.apply(&set.to_string());
+    cluster.eventually("kubectl exec db-0 -- touch /dev/unsealed");
+    cluster.stead("protect sts/db --schedule @yearly --check 'test -e /data/owners'").ok();
+    cluster.eventually("stead why sts/db --data-dir data | grep 'db-0 of the drill is not ready: Readiness probe'");
+    cluster.kubectl("delete setbackups --all").ok();
+    cluster
+        .stead("protect sts/db --schedule @yearly --check 'test -e /data/owners' --prepare 'touch /dev/unsealed'")
+        .ok();
+    cluster.event("was proven");
+}

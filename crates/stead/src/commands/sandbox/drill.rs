@@ -147,12 +147,22 @@ impl Trial<'_> {
 
     fn await_pods(&self) -> Result<()> {
         let mut last_fit = Instant::now();
+        let mut unprepared = BTreeMap::new();
         loop {
             let pods = self.pods()?;
             let Some(lack) = self.lack(&pods)? else {
                 ensure!(!self.pods()?.is_empty(), "no pod uses its claims");
                 return Ok(());
             };
+            if let Some(command) = &self.order.check.prepare {
+                for (key, pod) in pods.iter().filter(|(_, pod)| pod["status"]["phase"] == "Running" && !is_ready(pod)) {
+                    match self.repeat("prepare", command, key, pod)? {
+                        Answer::Awaited => {}
+                        Answer::Succeeded => drop(unprepared.remove(key)),
+                        Answer::Failed(why) => drop(unprepared.insert(key.clone(), why)),
+                    }
+                }
+            }
             let mut warnings = self.client.objects_in(EVENT, &self.order.namespace)?;
             warnings.retain(|event| event["type"] == "Warning");
             self.require_configuration(&pods, &warnings)?;
@@ -163,7 +173,8 @@ impl Trial<'_> {
                 last_fit = Instant::now();
             }
             if self.is_over() || last_fit.elapsed() > UNFIT_AFTER {
-                let why = [vec![lack], last_warnings(warnings), self.last_words(&pods)].concat().join("; ");
+                let failure = Vec::from_iter(unprepared.into_values().next());
+                let why = [vec![lack], failure, last_warnings(warnings), self.last_words(&pods)].concat().join("; ");
                 ensure!(!is_unfit, "{why}");
                 bail!(Fault(format!("the set was not ready after {} s: {why}", self.order.check.timeout())));
             }
@@ -207,46 +218,61 @@ impl Trial<'_> {
         let spec = &self.order.check;
         let Some(command) = &spec.command else { return Ok(()) };
         let last_attempt = spec.last_attempt(self.seconds());
-        let name = format!("{PREFIX}check");
         let mut open = BTreeSet::from_iter(self.pods()?.into_keys());
         ensure!(!open.is_empty(), "its pods have gone");
         let mut failures = BTreeMap::new();
         while !open.is_empty() && !self.is_over() {
             for (key, pod) in self.pods()?.into_iter().filter(|(key, _)| open.contains(key)).collect::<Vec<_>>() {
-                let now = stead_io::clock::now();
-                if let Some(request) =
-                    pod["metadata"]["annotations"][name.as_str()].as_str().and_then(HookRequest::parse)
-                {
-                    let mut conditions = list(&pod["status"]["conditions"]).iter();
-                    let Some(answer) = conditions.find(|one| one["reason"] == *request.id()) else { continue };
-                    if answer["status"] == "True" {
-                        open.remove(&key);
-                        continue;
-                    }
-                    let why =
-                        format!("check failed in pod {}: {}", key.name, answer["message"].as_str().unwrap_or_default());
-                    ensure!(self.seconds() < last_attempt, Fault(why));
-                    failures.insert(key.clone(), why);
-                    if now.duration_since(request.requested_at).as_secs() < REPEAT_AFTER_SECONDS {
-                        continue;
+                match self.repeat("check", command, &key, &pod)? {
+                    Answer::Awaited => {}
+                    Answer::Succeeded => drop(open.remove(&key)),
+                    Answer::Failed(why) => {
+                        ensure!(self.seconds() < last_attempt, Fault(why));
+                        failures.insert(key, why);
                     }
                 }
-                let container = spec.container.as_deref().or(pod["spec"]["containers"][0]["name"].as_str());
-                let request = HookRequest {
-                    occasion: "drill".into(),
-                    requested_at: now,
-                    container: container.unwrap_or_default().into(),
-                    command: command.clone(),
-                    timeout_seconds: spec.timeout(),
-                };
-                self.client
-                    .patch_object(&key, &json!({"metadata": {"annotations": {&name: json!(request).to_string()}}}))?;
             }
             std::thread::sleep(POLL_EVERY);
         }
         let Some(pod) = open.first() else { return Ok(()) };
         bail!(Fault(failures.remove(pod).unwrap_or(format!("the check had not ended after {} s", spec.timeout()))))
     }
+
+    /// Has a command run in a pod, and again after each failure. Returns the answer to the last request.
+    fn repeat(&self, step: &str, command: &[String], key: &Key, pod: &Value) -> Result<Answer> {
+        let spec = &self.order.check;
+        let name = format!("{PREFIX}{step}");
+        let now = stead_io::clock::now();
+        let mut last = Answer::Awaited;
+        if let Some(request) = pod["metadata"]["annotations"][name.as_str()].as_str().and_then(HookRequest::parse) {
+            let mut conditions = list(&pod["status"]["conditions"]).iter();
+            let Some(answer) = conditions.find(|one| one["reason"] == *request.id()) else { return Ok(last) };
+            if answer["status"] == "True" {
+                return Ok(Answer::Succeeded);
+            }
+            let output = answer["message"].as_str().unwrap_or_default();
+            last = Answer::Failed(format!("{step} failed in pod {}: {output}", key.name));
+            if now.duration_since(request.requested_at).as_secs() < REPEAT_AFTER_SECONDS {
+                return Ok(last);
+            }
+        }
+        let container = spec.container.as_deref().or(pod["spec"]["containers"][0]["name"].as_str());
+        let request = HookRequest {
+            occasion: "drill".into(),
+            requested_at: now,
+            container: container.unwrap_or_default().into(),
+            command: command.to_vec(),
+            timeout_seconds: spec.timeout(),
+        };
+        self.client.patch_object(key, &json!({"metadata": {"annotations": {&name: json!(request).to_string()}}}))?;
+        Ok(last)
+    }
+}
+
+enum Answer {
+    Awaited,
+    Succeeded,
+    Failed(String),
 }
 
 fn lacks_node_or_image(pod: &Value) -> bool {

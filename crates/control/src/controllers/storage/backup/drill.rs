@@ -199,7 +199,7 @@ impl<'a> Drill<'a> {
             spec.schedule.is_some() && spec.subject() == self.spec.subject() && spec.ordinal == self.spec.ordinal
         });
         schedules.sort_by_key(|spec| !spec.is_like(&self.spec));
-        let check = schedules.into_iter().filter_map(|spec| spec.drill).find(|drill| drill.command.is_some());
+        let check = schedules.into_iter().filter_map(|spec| spec.drill).find(DrillSpec::has_commands);
         self.status.check = check.map(|drill| DrillSpec { schedule: None, ..drill });
     }
 
@@ -216,7 +216,7 @@ impl<'a> Drill<'a> {
         match result {
             Some(DrillPhase::Passed) => self.pass(),
             Some(_) => return Err(self.blame(why)),
-            None if self.spec.application.is_some() => return Err(why),
+            None if self.spec.application.is_some() || self.drill_spec().prepare.is_some() => return Err(why),
             None => self.begin_in_namespace(&why)?,
         }
         Ok(())
@@ -361,7 +361,7 @@ impl<'a> Drill<'a> {
         } else if let Some(backup) = self.view.get(SET_BACKUP, &self.owner.key.namespace, name) {
             let saved = BackupStatus::of(backup);
             let used = DrillSpec { schedule: None, ..self.drill_spec() };
-            let check = Some(used).filter(|used| used.command.is_some()).or(saved.check.clone());
+            let check = Some(used).filter(DrillSpec::has_commands).or(saved.check.clone());
             self.plan.set_status(backup, &BackupStatus { drill_result: Some(result), check, ..saved });
         }
     }
