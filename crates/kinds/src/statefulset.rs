@@ -22,6 +22,9 @@ use crate::validation::{
 use crate::workload::{self, validate_pods, view, workload};
 use crate::{Behavior, Column, Hooks, Kind};
 
+/// On a claim: when its set has created it empty, in the place of one that was deleted.
+pub const EMPTIED: &str = "stead.local/emptied";
+
 pub const STATEFULSET: Kind = Kind {
     short: &["sts"],
     name_rule: set_name,

@@ -23,3 +23,24 @@ fn a_crashing_member_shows_its_last_log_and_stops_no_backup() {
     cluster.stead("backup sts/db 2>&1").says("before-snapshot could not run in pod db-1");
     cluster.kubectl("exec db-0 -- test ! -e /data/frozen").ok();
 }
+
+#[test]
+fn one_member_is_restored_and_emptied_while_the_others_serve() {
+    let cluster = &sets::cluster("one-member", 1);
+    sets::roll_out(cluster, &sets::manifest(cluster, "db", &[]));
+    let others = || cluster.value("pods db-0 db-1", "{..containerID}");
+    let before = others();
+    cluster.stead("backup sts/db").ok();
+    cluster.kubectl("exec db-2 -- touch /data/damage").ok();
+    cluster.stead("restore pvc/data-db-2 --yes").ok();
+    cluster.eventually("kubectl exec db-2 -- test ! -e /data/damage");
+    assert!(!cluster.stead("status").out.contains("started empty"));
+
+    cluster.sh("kubectl delete pvc data-db-2 --wait=false && kubectl delete pod db-2").ok();
+    cluster.event("Pod db-2 starts on an empty volume");
+    cluster.eventually("stead status --data-dir data | grep 'data-db-2 has started empty'");
+    assert_eq!(others(), before);
+    cluster.kubectl("scale sts db --replicas 5").ok();
+    cluster.eventually("kubectl get pod db-4");
+    cluster.sh("! kubectl get events | grep 'db-[34] starts on an empty'").ok();
+}

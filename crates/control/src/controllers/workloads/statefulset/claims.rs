@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use stead_api::{Object, OwnerRef, Quantity};
 use stead_json::{Value, json};
-use stead_kinds::statefulset::{CLAIMS_FOLLOW, DATA_SOURCE, PREDECESSOR, overrides};
+use stead_kinds::statefulset::{CLAIMS_FOLLOW, DATA_SOURCE, EMPTIED, PREDECESSOR, overrides};
 
 use super::pods::Pods;
 use super::set::{Member, Set, note};
@@ -44,6 +44,13 @@ pub fn create_missing(set: &Set, ordinal: i64, plan: &mut Plan) -> bool {
         let mut claim = new(set, template, ordinal, value);
         for seed in seeds.iter().filter(|seed| seed.is_for(template)) {
             seed.apply(&mut claim);
+        }
+        let has_source =
+            ["dataSource", "dataSourceRef", "selector"].iter().any(|field| claim["spec"][*field].is_object());
+        if !has_source && super::conditions::had_all_claims(set) {
+            claim["metadata"]["annotations"][EMPTIED] = facts::time(set.view.now);
+            let text = format!("Pod {pod} starts on an empty volume, because its claim {name} was deleted");
+            plan.note(note(set, false, "EmptyVolume", text));
         }
         plan.actions.push(Action::Create {
             kind: CLAIM,

@@ -16,6 +16,7 @@ use crate::plan::Plan;
 /// The types of conditions that this controller writes.
 pub const TYPES: [&str; 5] = ["Available", "Progressing", "RolloutComplete", "VolumesReady", "RolledBack"];
 
+const REPLACED: &str = "ClaimsReplaced";
 const EXCEEDED: &str = "ProgressDeadlineExceeded";
 
 /// `waits_for` is the dependency that holds back the start.
@@ -98,6 +99,13 @@ fn progressing(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan) -
     condition(set, "Progressing", "False", EXCEEDED, Some(&message))
 }
 
+/// Whether each replica has had its claims since the last change of the spec, so that a missing one was deleted.
+pub fn had_all_claims(set: &Set) -> bool {
+    let last = stored(set, "VolumesReady");
+    (last["status"] == "True" || last["reason"] == REPLACED)
+        && set.value["status"]["observedGeneration"] == set.object.meta.generation
+}
+
 fn volumes(set: &Set, pods: &Pods) -> Value {
     for (template, claims) in pods.claims() {
         // A pod that is older than the template has no such claim.
@@ -118,6 +126,7 @@ fn volumes(set: &Set, pods: &Pods) -> Value {
                 "ClaimsResizing",
                 Some(&format!("Claim {} grows to {}", claim.key.name, matching::requested(claim))),
             ),
+            None if had_all_claims(set) => condition(set, "VolumesReady", "False", REPLACED, None),
             None => condition(set, "VolumesReady", "False", "ClaimsNotBound", None),
         };
     }
