@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::shipped::{find, read, schema_of, write};
 
 /// Whose schema is read first comes first: each cluster has GatewayClasses.
-const SERVED: [&str; 8] = [
+const SERVED: [&str; 9] = [
     "gatewayclasses",
     "referencegrants",
     "gateways",
@@ -22,6 +22,7 @@ const SERVED: [&str; 8] = [
     "tcproutes",
     "tlsroutes",
     "udproutes",
+    "backendtlspolicies",
 ];
 /// Fields of a kind's spec.
 const UNSUPPORTED: [(&str, &str); 2] = [("gateways", "tls"), ("gateways", "allowedListeners")];

@@ -23,6 +23,8 @@ pub const TLS_ROUTES: KindName = "tlsroutes.gateway.networking.k8s.io";
 pub const UDP_ROUTES: KindName = "udproutes.gateway.networking.k8s.io";
 pub const ROUTES: [KindName; 5] = [HTTP_ROUTES, GRPC_ROUTES, TCP_ROUTES, TLS_ROUTES, UDP_ROUTES];
 pub const GRANTS: KindName = "referencegrants.gateway.networking.k8s.io";
+/// Other controllers do not start without this kind. Stead refuses the backends that such a policy names.
+pub const BACKEND_TLS: KindName = "backendtlspolicies.gateway.networking.k8s.io";
 /// Names this server in GatewayClasses and in the status of routes.
 pub const CONTROLLER: &str = "stead.local/gateway";
 

@@ -111,7 +111,7 @@ mod tests {
     fn every_schema_is_there_and_checks_its_kind() {
         let registry = Registry::with([]);
         let names: Vec<&str> = all().iter().flat_map(|one| &one.kinds).map(|kind| kind.plural).collect();
-        assert_eq!(names.len(), 27, "{names:?}");
+        assert_eq!(names.len(), 28, "{names:?}");
         for kind in all().iter().flat_map(|one| &one.kinds) {
             assert!(registry.schema(kind).is_some() && registry.custom_schema(kind).is_some(), "{}", kind.plural);
         }

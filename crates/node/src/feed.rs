@@ -44,12 +44,13 @@ const COMMON: [KindName; 8] = [
     "csidrivers.storage.k8s.io",
 ];
 /// Nodes that serve Ingresses and Gateways get all of these.
-const PROXIED: [KindName; 10] = [
+const PROXIED: [KindName; 11] = [
     INGRESSES,
     "ingressclasses.networking.k8s.io",
     gateway::GATEWAYS,
     gateway::CLASSES,
     gateway::GRANTS,
+    gateway::BACKEND_TLS,
     gateway::HTTP_ROUTES,
     gateway::GRPC_ROUTES,
     gateway::TCP_ROUTES,

@@ -20,7 +20,9 @@ use anyhow::Result;
 use arc_swap::ArcSwap;
 use stead_api::Cidr;
 use stead_io::logging::warn;
-use stead_kinds::gateway::{CLASSES, GATEWAYS, GRANTS, GRPC_ROUTES, HTTP_ROUTES, TCP_ROUTES, TLS_ROUTES, UDP_ROUTES};
+use stead_kinds::gateway::{
+    BACKEND_TLS, CLASSES, GATEWAYS, GRANTS, GRPC_ROUTES, HTTP_ROUTES, TCP_ROUTES, TLS_ROUTES, UDP_ROUTES,
+};
 use stead_kinds::site::Site;
 use stead_net::gateway::{ListenAddress, Router, Table};
 use stead_net::proxy::Endpoint;
@@ -45,6 +47,7 @@ pub static KINDS: Kinds = Kinds {
         TLS_ROUTES,
         UDP_ROUTES,
         GRANTS,
+        BACKEND_TLS,
         "services",
         "endpointslices.discovery.k8s.io",
         "secrets",

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use stead_api::{Key, KindName, Object, Revision};
 use stead_kinds::gateway as kinds;
-use stead_kinds::gateway::{CLASSES, GATEWAYS, GRANTS, ROUTES};
+use stead_kinds::gateway::{BACKEND_TLS, CLASSES, GATEWAYS, GRANTS, ROUTES};
 use stead_kinds::ingress::Options;
 use stead_kinds::ingress::options::POD;
 use stead_store::{Event, Expired, Head, Snapshot};
@@ -72,7 +72,7 @@ impl Router {
 
     /// Whether something has changed that more than one backend depends on.
     fn is_stale(&self, head: &Head, seen: Revision) -> Result<bool, Expired> {
-        for kind in [CLASSES, GATEWAYS, GRANTS, NAMESPACES].into_iter().chain(ROUTES) {
+        for kind in [BACKEND_TLS, CLASSES, GATEWAYS, GRANTS, NAMESPACES].into_iter().chain(ROUTES) {
             if head.history.since(kind, seen)?.any(|event| is_news(&event)) {
                 return Ok(true);
             }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Service;
-use stead_api::Key;
-use stead_kinds::gateway::{Cors, Filter, HeaderChange, Redirect, Reference, Rewrite, RuleSpec, Session};
+use stead_api::{Key, Object};
+use stead_kinds::gateway::{BACKEND_TLS, Cors, Filter, HeaderChange, Redirect, Reference, Rewrite, RuleSpec, Session};
 use stead_kinds::ingress::options::{Affinity, Options, Protocol, SameSite};
 use stead_store::Snapshot;
 
@@ -220,6 +220,16 @@ impl BackendResolver<'_> {
             // Its name could lead around what the ReferenceGrant guards.
             let message = format!("Service {namespace}/{} is of type ExternalName, which is not supported", to.name);
             return Err(Fault::new("InvalidKind", message));
+        }
+        // Plain text must not go where its owner has asked for TLS.
+        let asks_for_tls = |policy: &&Arc<Object>| {
+            let targets = policy.value()["spec"]["targetRefs"].as_array().cloned().unwrap_or_default();
+            targets.iter().any(|target| target["kind"] == "Service" && target["name"] == *to.name)
+        };
+        if let Some(policy) = self.snapshot.list(BACKEND_TLS, namespace).find(asks_for_tls) {
+            let message =
+                format!("Service {} has the BackendTLSPolicy {}, which is not supported", to.name, policy.key.name);
+            return Err(Fault::new("UnsupportedProtocol", message));
         }
         let wanted = if self.route.kind == RouteKind::Udp { PortRef::Udp } else { PortRef::Number }(number.into());
         let Some(port) = crate::ingress::backend::find_port(&typed, &wanted) else {

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use stead_json::{Value, json};
-use stead_kinds::gateway::{CLASSES, GATEWAYS, GRANTS, GRPC_ROUTES, HTTP_ROUTES, PathChange, Redirect};
+use stead_kinds::gateway::{BACKEND_TLS, CLASSES, GATEWAYS, GRANTS, GRPC_ROUTES, HTTP_ROUTES, PathChange, Redirect};
 
 use super::*;
 use crate::fixture::Cluster;
@@ -179,6 +179,10 @@ fn what_another_namespace_has_needs_its_grant() {
     cluster.put(GRANTS, "default", "own", grant("web"));
     check(&cluster, &[("GET a.test/", "10.244.0.1 500")]);
     assert_eq!(reason(&cluster), Some("BackendNotFound"));
+    let policy = json!({"spec": {"targetRefs": [{"group": "", "kind": "Service", "name": "web"}]}});
+    cluster.put(BACKEND_TLS, "default", "tls", policy);
+    check(&cluster, &[("GET a.test/", "500 500")]);
+    assert_eq!(reason(&cluster), Some("UnsupportedProtocol"));
 }
 
 #[test]

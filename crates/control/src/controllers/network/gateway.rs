@@ -17,7 +17,8 @@ use stead_api::{Key, Object};
 use stead_json::{Value, json};
 use stead_kinds::gateway as kinds;
 use stead_kinds::gateway::{
-    CLASSES, CONTROLLER as OWN, GATEWAYS, GRANTS, GRPC_ROUTES, HTTP_ROUTES, ROUTES, TCP_ROUTES, TLS_ROUTES, UDP_ROUTES,
+    BACKEND_TLS, CLASSES, CONTROLLER as OWN, GATEWAYS, GRANTS, GRPC_ROUTES, HTTP_ROUTES, ROUTES, TCP_ROUTES,
+    TLS_ROUTES, UDP_ROUTES,
 };
 use stead_net::gateway::{Fault, Gateway, Listener, Route, Rules, attach, is_own_class, parent};
 use stead_store::Event;
@@ -50,6 +51,7 @@ pub const CONTROLLER: Controller = Controller {
     group_watches: &[
         Watch { kind: CLASSES, keys: |_, _| EVERYTHING.into() },
         Watch { kind: GRANTS, keys: |_, _| EVERYTHING.into() },
+        Watch { kind: BACKEND_TLS, keys: |_, _| EVERYTHING.into() },
         Watch {
             kind: NAMESPACE,
             keys: |view, event| [of_namespace(view, event), if_site_changed(event, GATEWAYS)].concat(),
