@@ -46,6 +46,27 @@ fn no_restore_brings_back_what_a_reset_has_given_up() {
 }
 
 #[test]
+fn the_undo_of_a_resumed_restore_leads_to_before_its_first_run() {
+    let cluster = &Cluster::up("resumed-undo");
+    let mut set = workload("StatefulSet", "db", pod(json!([])));
+    set["spec"]["volumeClaimTemplates"] = json!([sets::claim("data"), sets::claim("wal")]);
+    cluster.kubectl("create namespace shop").ok();
+    cluster.apply(&set.to_string());
+    write(cluster, "db-0", "morning");
+    cluster.stead("backup sts/db -n shop").ok();
+    write(cluster, "db-0", "evening");
+    let undo_of = |said: String| said.lines().find_map(|line| line.strip_prefix("To undo this:")).unwrap().to_owned();
+    let undo = undo_of(cluster.stead("restore sts/db -n shop --yes").ok());
+    // This is what a kill leaves between the release of the first volume and that of the second.
+    let name = undo.split(' ').find(|word| word.starts_with("undo-")).unwrap();
+    let volume = cluster.value("pvc wal-db-0 -n shop", "{.spec.volumeName}");
+    cluster.kubectl(&format!("annotate pv {volume} stead.local/restoring={name}")).ok();
+    assert_eq!(undo_of(cluster.stead("restore sts/db -n shop --yes").ok()), undo);
+    cluster.sh(&format!("{undo} --yes")).ok();
+    has(cluster, "db-0", "evening");
+}
+
+#[test]
 fn a_set_goes_back_in_time_and_forth_again() {
     let cluster = &Cluster::up("in-place");
     cluster.kubectl("create namespace shop").ok();

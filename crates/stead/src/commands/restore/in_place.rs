@@ -35,10 +35,24 @@ pub struct InPlace<'a> {
     claims: Vec<(Receiver, &'a Entry)>,
     /// The name of the snapshots with today's files, or `None` if those are given up.
     pub undo: Option<String>,
+    /// It differs from `undo` if this run finishes an interrupted one.
+    new_name: String,
     /// What finishes this restore after an interruption.
     pub command: Option<String>,
     /// What an undo has to put back into the status of each claim's custom resource.
     pub owner_statuses: BTreeMap<String, Value>,
+}
+
+/// The snapshot with the files that a claim had.
+struct Undo<'a> {
+    name: &'a str,
+    claim: &'a Key,
+}
+
+impl Undo<'_> {
+    fn key(&self) -> Key {
+        Key::new(SNAPSHOT, &self.claim.namespace, &format!("{}-{}", self.name, self.claim.name))
+    }
 }
 
 impl<'a> InPlace<'a> {
@@ -54,17 +68,13 @@ impl<'a> InPlace<'a> {
             receiver.require_fit(client, &ClaimData::of_entry(entry, claim)?)?;
             claims.push((receiver, *entry));
         }
+        let now = stead_io::clock::now().strftime("%Y%m%d-%H%M%S");
+        let new_name = format!("undo-{now}-{:04x}", stead_io::random::number()? as u16);
         // After an interruption, the snapshots of the first run have the files from before it.
-        let marks: BTreeSet<Option<&str>> = claims.iter().map(|(receiver, _)| mark_of(&receiver.volume)).collect();
-        let undo = match Vec::from_iter(marks)[..] {
-            [Some(name)] if !name.is_empty() => name.to_owned(),
-            _ => format!(
-                "undo-{}-{:04x}",
-                stead_io::clock::now().strftime("%Y%m%d-%H%M%S"),
-                stead_io::random::number()? as u16
-            ),
-        };
-        let work = InPlace { client, claims, undo: Some(undo), command: None, owner_statuses: BTreeMap::new() };
+        let marks = claims.iter().filter_map(|(receiver, _)| mark_of(&receiver.volume));
+        let undo = marks.filter(|name| !name.is_empty()).min().map_or_else(|| new_name.clone(), str::to_owned);
+        let work =
+            InPlace { client, claims, undo: Some(undo), new_name, command: None, owner_statuses: BTreeMap::new() };
         for (key, pod) in work.pods()? {
             let has_owner = pod["metadata"]["ownerReferences"][0].is_object();
             ensure!(
@@ -105,16 +115,17 @@ impl<'a> InPlace<'a> {
             fetched.push(receiver.fetch(self.client, ClaimData::of_entry(entry, &name_of(&receiver.claim))?)?);
         }
         let require_unmoved = || self.claims.iter().try_for_each(|(receiver, _)| receiver.require_unmoved(self.client));
+        let snapshots = self.snapshots()?;
         let prepare = || {
             require_unmoved()?;
             let stopped = self.stop_pods()?;
-            self.keep_files(&stopped)?;
+            self.keep_files(&snapshots, &stopped)?;
             require_unmoved()
         };
         if let Err(error) = prepare() {
             if self.claims.iter().all(|(receiver, _)| mark_of(&receiver.volume).is_none()) {
                 self.release()?;
-                self.snapshots().try_for_each(|(key, _)| self.client.delete_object(&key))?;
+                snapshots.iter().try_for_each(|snapshot| self.client.delete_object(&snapshot.key()))?;
             }
             return Err(error.context("no file was replaced"));
         }
@@ -164,18 +175,29 @@ impl<'a> InPlace<'a> {
         Ok(pods)
     }
 
-    /// A volume whose directory is missing has no files to keep.
-    fn snapshots(&self) -> impl Iterator<Item = (Key, &Key)> {
-        self.claims.iter().filter_map(|(Receiver { claim, volume, .. }, _)| {
-            let key = Key::new(SNAPSHOT, &claim.namespace, &format!("{}-{}", self.undo.as_ref()?, claim.name));
-            volume["metadata"]["annotations"][DIRECTORY_ERROR].is_null().then_some((key, claim))
-        })
+    fn snapshots(&self) -> Result<Vec<Undo<'_>>> {
+        let mut all = Vec::new();
+        let Some(name) = &self.undo else { return Ok(all) };
+        for (Receiver { claim, volume, .. }, _) in &self.claims {
+            // A volume whose directory is missing has no files to keep.
+            if !volume["metadata"]["annotations"][DIRECTORY_ERROR].is_null() {
+                continue;
+            }
+            let undo = Undo { name, claim };
+            // The interrupted run has released this claim, so it may have writes that its snapshot lacks.
+            if mark_of(volume) != Some(name) && self.client.object(&undo.key())?.is_some() {
+                all.push(Undo { name: &self.new_name, claim });
+            }
+            all.push(undo);
+        }
+        Ok(all)
     }
 
-    fn keep_files(&self, stopped: &Objects) -> Result<()> {
-        for (key, claim) in self.snapshots() {
+    fn keep_files(&self, snapshots: &[Undo], stopped: &Objects) -> Result<()> {
+        for undo @ Undo { name, claim } in snapshots {
+            let key = undo.key();
             let mut snapshot = json!({"apiVersion": stead_control::snapshot::API_VERSION, "kind": "VolumeSnapshot",
-                "metadata": {"namespace": &*key.namespace, "name": &*key.name, "labels": {UNDO: self.undo}},
+                "metadata": {"namespace": &*key.namespace, "name": &*key.name, "labels": {UNDO: name}},
                 "spec": {"source": {"persistentVolumeClaimName": &*claim.name}}});
             if let Some(status) = self.owner_statuses.get(&name_of(claim)) {
                 snapshot["metadata"]["annotations"][OWNER_STATUS] = json!(status.to_string());
@@ -187,7 +209,7 @@ impl<'a> InPlace<'a> {
             self.client.create_object(SNAPSHOT, &snapshot, MANAGER).context("keep today's files")?;
         }
         progress::during("keeping today's files", |_| {
-            self.snapshots().try_for_each(|(key, _)| await_snapshot(self.client, &key))
+            snapshots.iter().try_for_each(|snapshot| await_snapshot(self.client, &snapshot.key()))
         })
         .context("today's files cannot be kept; `stead restore --no-undo` gives them up")
     }
