@@ -11,9 +11,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use jiff::Timestamp;
+
 use crate::claims::{Claim, Claims, part_of};
 use crate::point::{Extent, Fate, Form, Loss, Point};
-use crate::target::Target;
+use crate::target::{SET, Target};
 
 #[derive(Debug, Default)]
 pub struct Plan<'a> {
@@ -193,6 +195,26 @@ impl Flaws {
 }
 
 impl<'a> Plan<'a> {
+    /// The claims of the members that have joined a set since the point to which the others go back, each with the time
+    /// of that point. Left as they are, they could lead the set with the data that its owner wants to be rid of.
+    pub fn later_members(&self, live: &Claims) -> BTreeMap<String, Timestamp> {
+        let mut later = BTreeMap::new();
+        for (name, claim) in live.iter().filter(|(_, claim)| claim.application.kind == SET && !claim.is_spare) {
+            let source_of = |(other, _): (&String, &Claim)| self.sources.get(other).map(|source| source.point);
+            let peers = || live.iter().filter(|(_, other)| other.application == claim.application);
+            let is_whole = |point: &&Point| point.form == Form::Backup && !point.is_fragment;
+            let newest = peers().filter_map(source_of).max_by_key(|point| point.time).filter(is_whole);
+            let mut of_pod = peers().filter(|(_, other)| other.group == claim.group);
+            if let Some(point) = newest
+                && claim.group != *name
+                && of_pod.all(|one| source_of(one).is_none() && one.1.created > Some(point.time))
+            {
+                later.insert(name.clone(), point.time);
+            }
+        }
+        later
+    }
+
     fn add_group(&mut self, group: &[Member<'a, '_>], together: &[&Member]) {
         let flaws = |point: &Point| Flaws::of(point, group, together);
         let wanted = || group.iter().filter(|member| member.is_wanted);

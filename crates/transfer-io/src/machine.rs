@@ -94,7 +94,9 @@ impl<'a> Machine<'a> {
             Order::CheckRefill(refill) | Order::Refill { refill, .. } => {
                 self.work_on(format!("the disk of {}", refill.volume))?;
             }
-            Order::Install { name, .. } | Order::FetchSnapshot { directory: name, .. } => {
+            Order::Install { name, .. }
+            | Order::FetchSnapshot { directory: name, .. }
+            | Order::FetchNothing { directory: name, .. } => {
                 self.work_on(format!("the disk of {name}"))?;
             }
             Order::Copy(_) | Order::DiscardSnapshots(_) | Order::Measure { .. } => stall::require(&self.part)?,
@@ -157,6 +159,7 @@ impl<'a> Machine<'a> {
             Order::FetchSnapshot { holder, snapshot, node, directory } => {
                 self.restorer.copy(&host(server, &holder)?.volume_path(&snapshot)?, &node, &directory)?;
             }
+            Order::FetchNothing { node, directory } => self.restorer.make_empty(&node, &directory)?,
             Order::SendSnapshot { node, snapshot } => {
                 let host = host(server, &node)?;
                 host.volume_path(&snapshot)?;

@@ -81,6 +81,11 @@ pub enum Order {
         node: String,
         directory: String,
     },
+    /// The same for an empty directory.
+    FetchNothing {
+        node: String,
+        directory: String,
+    },
     /// Answers with a snapshot as the data of an archive.
     SendSnapshot {
         node: String,

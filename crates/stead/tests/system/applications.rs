@@ -126,7 +126,10 @@ fn a_set_goes_back_in_time_and_forth_again() {
 
     cluster.kubectl("-n shop scale sts db --replicas 2").ok();
     write(cluster, "db-1", "night");
-    cluster.stead("restore sts/db -n shop --yes").says("has its data back, EXCEPT for shop/data-db-1");
+    let said = cluster.stead("restore sts/db -n shop --yes").says("EMPTY claim shop/data-db-1");
+    cluster.eventually("kubectl -n shop exec db-1 -- test ! -e /data/rows");
+    cluster.sh(&format!("{} --yes", said.lines().find_map(|line| line.strip_prefix("To undo this:")).unwrap())).ok();
+    has(cluster, "db-1", "night");
     has(cluster, "db-1", "night");
 }
 

@@ -1,5 +1,7 @@
 //! A machine's part in `stead restore`. What it has fetched and not installed is removed when the session ends.
 
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use anyhow::Result;
@@ -57,6 +59,14 @@ impl<'a> Restorer<'a> {
         snapshot.metadata()?;
         copies.finish()?;
         Ok(())
+    }
+
+    /// It has the mode of a new volume.
+    pub fn make_empty(&mut self, node: &str, directory: &str) -> Result<()> {
+        host(self.server, node)?.volume_path(directory)?;
+        let path = self.workspace()?.beside_volume(node, directory)?.join(directory);
+        fs::create_dir(&path)?;
+        Ok(fs::set_permissions(path, Permissions::from_mode(0o777))?)
     }
 
     pub fn install(&mut self, node: &str, name: &str) -> Result<()> {

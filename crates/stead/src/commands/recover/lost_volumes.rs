@@ -31,7 +31,7 @@ use crate::commands::catalog::entry::Entry;
 use crate::commands::catalog::{Catalog, local, notes};
 use crate::commands::restore::addresses;
 use crate::commands::restore::claim_data::ClaimData;
-use crate::commands::restore::in_place::InPlace;
+use crate::commands::restore::in_place::{Filling, InPlace};
 use crate::complain;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -43,7 +43,8 @@ pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Res
     let entry =
         catalog.entries.iter().find(|entry| super::backups::saved(entry) == *backup).context("the backup is gone")?;
     let member = &ClaimData::of_entry(entry, &asked.claim)?.member;
-    let mut along = InPlace::prepare(client, &asked.along.iter().map(|claim| (claim.clone(), entry)).collect())?;
+    let fillings = asked.along.iter().map(|claim| (claim.clone(), Filling::From(entry))).collect();
+    let mut along = InPlace::prepare(client, &fillings)?;
     along.command = Some(format!("stead recover{}", stead_client::profile::place(data_dir)));
     let left = client.object(&Key::new(VOLUME, "", name))?.as_ref().and_then(notes::token_of);
     keep_address(client, entry, &key_of(&asked.claim))?;

@@ -19,7 +19,7 @@ use stead_planner::selection::{self, Objects, fresh};
 use stead_planner::target::Target;
 
 use super::directories::Directories;
-use super::in_place::InPlace;
+use super::in_place::{Filling, InPlace};
 use super::owner_status::{self, OwnerStatus};
 use super::part::Part;
 use super::{MANAGER, addresses, arguments, coordination, creation};
@@ -91,6 +91,8 @@ struct Work<'a> {
     assembly: Assembly<'a>,
     /// The claims that get their data in place.
     existing: BTreeMap<String, &'a Entry>,
+    /// The claims of members that did not exist yet.
+    emptied: BTreeSet<String>,
     in_place: InPlace<'a>,
     statuses: Vec<OwnerStatus>,
     /// The objects whose annotations have the state of members that are replaced.
@@ -110,16 +112,30 @@ impl<'a> Work<'a> {
                 existing.insert(claim.clone(), catalog.entry_of(source.point));
             }
         }
-        let mut in_place = InPlace::prepare(client, &existing)?;
+        let emptied = assembly.plan.later_members(&part_of(&catalog.live, &catalog.query.target));
+        let mut fillings =
+            BTreeMap::from_iter(existing.iter().map(|(claim, entry)| (claim.clone(), Filling::From(entry))));
+        fillings.extend(emptied.iter().map(|(claim, time)| (claim.clone(), Filling::Empty(*time))));
+        let emptied = BTreeSet::from_iter(emptied.into_keys());
+        let mut in_place = InPlace::prepare(client, &fillings)?;
         in_place.command = Some(command(asked, &catalog.query, None));
         remarks.extend(in_place.interrupted().map(|command| format!("the pods still wait for `{command}`")));
         if asked.no_undo {
             in_place.undo = None;
         }
         let statuses = owner_status::find(client, &existing, &mut in_place.owner_statuses)?;
-        let outdated = coordination::outdated(client, &assembly)?;
-        let mut work =
-            Work { assembly, existing, in_place, statuses, outdated, missing: Vec::new(), steps: Vec::new(), remarks };
+        let outdated = coordination::outdated(client, &assembly, &emptied)?;
+        let mut work = Work {
+            assembly,
+            existing,
+            emptied,
+            in_place,
+            statuses,
+            outdated,
+            missing: Vec::new(),
+            steps: Vec::new(),
+            remarks,
+        };
         work.compare_objects(client)?;
         work.list_steps();
         work.remarks.extend(addresses::plan(client, work.old_addresses(), &work.in_place.pods()?)?.refusals);
@@ -188,7 +204,8 @@ impl<'a> Work<'a> {
     fn claims_left_out(&self) -> BTreeSet<String> {
         let Assembly { catalog, plan, .. } = &self.assembly;
         let live = part_of(&catalog.live, &catalog.query.target).into_keys();
-        live.filter(|claim| !plan.sources.contains_key(claim)).chain(plan.lost.iter().cloned()).collect()
+        let all = live.filter(|claim| !plan.sources.contains_key(claim)).chain(plan.lost.iter().cloned());
+        all.filter(|claim| !self.emptied.contains(claim)).collect()
     }
 
     fn list_steps(&mut self) {
@@ -199,6 +216,8 @@ impl<'a> Work<'a> {
             let place = catalog.entry_of(point).place();
             self.steps.push(format!("{verb} claim {claim}, from {point} of {:.0} in {place}", point.time));
         }
+        self.steps
+            .extend(self.emptied.iter().map(|claim| format!("EMPTY claim {claim}, whose member has joined later")));
         if !self.existing.is_empty() {
             let fate =
                 if self.in_place.undo.is_some() { "keep today's files for an undo" } else { "GIVE UP today's files" };

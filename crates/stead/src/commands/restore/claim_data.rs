@@ -33,8 +33,13 @@ pub struct ClaimData {
 
 pub enum Reader {
     Archive(Box<Archive>),
-    Repository { access: Box<Access>, backup: String },
+    Repository {
+        access: Box<Access>,
+        backup: String,
+    },
     Snapshot(Snapshot),
+    /// The claim did not exist yet.
+    Nothing,
 }
 
 impl ClaimData {
@@ -72,6 +77,16 @@ impl ClaimData {
         let saved = Saved { objects: contents.objects, manifest: contents.manifest };
         tell_gap(&saved, name);
         ClaimData::of_saved(&saved, name, Reader::Archive(Box::new(archive)))
+    }
+
+    pub fn nothing_at(time: Timestamp) -> ClaimData {
+        ClaimData {
+            member: String::new(),
+            is_block: None,
+            size: Value::Null,
+            time: Some(time),
+            reader: Reader::Nothing,
+        }
     }
 
     pub fn of_entry(entry: &Entry, claim: &str) -> Result<ClaimData> {
@@ -131,6 +146,7 @@ impl ClaimData {
                 during("reading the backup", |watcher| access.run(&task, watcher))
             }
             Reader::Snapshot(_) => bail!("only its node can read a snapshot"),
+            Reader::Nothing => Ok(std::fs::create_dir(to)?),
         }
     }
 }

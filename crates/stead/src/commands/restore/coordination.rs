@@ -14,7 +14,7 @@ use crate::commands::catalog::assembly::Assembly;
 use crate::commands::catalog::local;
 
 /// The objects with today's state of the sets whose members all go back. Members that stay go on with theirs.
-pub fn outdated(client: Client, assembly: &Assembly) -> Result<BTreeSet<Key>> {
+pub fn outdated(client: Client, assembly: &Assembly, emptied: &BTreeSet<String>) -> Result<BTreeSet<Key>> {
     let Assembly { catalog, plan, claims, contents, .. } = assembly;
     let namespace = &catalog.query.target.namespace;
     let live = local::read(client, namespace, &[&coordination::KINDS[..], &[STATEFUL_SET]].concat())?;
@@ -24,7 +24,7 @@ pub fn outdated(client: Client, assembly: &Assembly) -> Result<BTreeSet<Key>> {
         let mut members = catalog.live.iter().filter(|(_, claim)| claim.application == *application && !claim.is_spare);
         let key = Key::new(STATEFUL_SET, namespace, &application.name);
         if application.kind == SET
-            && members.all(|(name, _)| plan.sources.contains_key(name))
+            && members.all(|(name, _)| plan.sources.contains_key(name) || emptied.contains(name))
             && let Some(set) = live.get(&key).or(contents.objects.get(&key))
         {
             all.extend(coordination::of_set(&key, set, &live).into_iter().cloned());

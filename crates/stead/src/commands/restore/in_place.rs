@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use jiff::Timestamp;
 use stead_api::Key;
 use stead_client::Client;
 use stead_control::names::{POD, SNAPSHOT};
@@ -32,7 +33,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 
 pub struct InPlace<'a> {
     client: Client<'a>,
-    claims: Vec<(Receiver, &'a Entry)>,
+    claims: Vec<(Receiver, Filling<'a>)>,
     /// The name of the snapshots with today's files, or `None` if those are given up.
     pub undo: Option<String>,
     /// It differs from `undo` if this run finishes an interrupted one.
@@ -41,6 +42,22 @@ pub struct InPlace<'a> {
     pub command: Option<String>,
     /// What an undo has to put back into the status of each claim's custom resource.
     pub owner_statuses: BTreeMap<String, Value>,
+}
+
+#[derive(Clone, Copy)]
+pub enum Filling<'a> {
+    From(&'a Entry),
+    /// Its member has joined after this time.
+    Empty(Timestamp),
+}
+
+impl Filling<'_> {
+    fn data(self, claim: &str) -> Result<ClaimData> {
+        match self {
+            Filling::From(entry) => ClaimData::of_entry(entry, claim),
+            Filling::Empty(time) => Ok(ClaimData::nothing_at(time)),
+        }
+    }
 }
 
 /// The snapshot with the files that a claim had.
@@ -57,16 +74,16 @@ impl Undo<'_> {
 
 impl<'a> InPlace<'a> {
     /// Changes nothing. Fails if a claim cannot get its data in this way.
-    pub fn prepare(client: Client<'a>, sources: &BTreeMap<String, &'a Entry>) -> Result<InPlace<'a>> {
+    pub fn prepare(client: Client<'a>, sources: &BTreeMap<String, Filling<'a>>) -> Result<InPlace<'a>> {
         ensure!(
             sources.is_empty() || client.status()?.restores_in_place,
             "the server is of an earlier release; `stead down --keep-containers && stead up` replaces it while pods run on"
         );
         let mut claims = Vec::new();
-        for (claim, entry) in sources {
+        for (claim, filling) in sources {
             let receiver = Receiver::find(client, &key_of(claim))?;
-            receiver.require_fit(client, &ClaimData::of_entry(entry, claim)?)?;
-            claims.push((receiver, *entry));
+            receiver.require_fit(client, &filling.data(claim)?)?;
+            claims.push((receiver, *filling));
         }
         let now = stead_io::clock::now().strftime("%Y%m%d-%H%M%S");
         let new_name = format!("undo-{now}-{:04x}", stead_io::random::number()? as u16);
@@ -111,8 +128,8 @@ impl<'a> InPlace<'a> {
     /// The pods stay down until [`InPlace::release`].
     pub fn replace_files(&self) -> Result<()> {
         let mut fetched: Vec<Fetched> = Vec::new();
-        for (receiver, entry) in &self.claims {
-            fetched.push(receiver.fetch(self.client, ClaimData::of_entry(entry, &name_of(&receiver.claim))?)?);
+        for (receiver, filling) in &self.claims {
+            fetched.push(receiver.fetch(self.client, filling.data(&name_of(&receiver.claim))?)?);
         }
         let require_unmoved = || self.claims.iter().try_for_each(|(receiver, _)| receiver.require_unmoved(self.client));
         let snapshots = self.snapshots()?;

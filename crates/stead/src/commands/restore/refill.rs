@@ -114,7 +114,7 @@ impl Receiver {
         let own = workspace::node_names(client.data_dir);
         let shown = self.shown();
         match &data.reader {
-            Reader::Repository { .. } => {}
+            Reader::Repository { .. } | Reader::Nothing => {}
             Reader::Archive(_) => ensure!(
                 own.contains(node),
                 "{shown} is on node {node}; only a repository can give data to another machine"
@@ -140,6 +140,7 @@ impl Receiver {
             Reader::Snapshot(source) => {
                 Order::FetchSnapshot { holder: source.node, snapshot: source.directory, node, directory: volume }
             }
+            Reader::Nothing => Order::FetchNothing { node, directory: volume },
             Reader::Archive(_) => {
                 let workspace = fetched.workspace.insert(backup::workspace_with_server(client.data_dir)?);
                 data.read(&workspace.beside_volume(&node, &volume)?.join(&volume), &[])?;
