@@ -62,6 +62,8 @@ fn the_undo_of_a_resumed_restore_leads_to_before_its_first_run() {
     let volume = cluster.value("pvc wal-db-0 -n shop", "{.spec.volumeName}");
     cluster.kubectl(&format!("annotate pv {volume} stead.local/restoring={name}")).ok();
     assert_eq!(undo_of(cluster.stead("restore sts/db -n shop --yes").ok()), undo);
+    cluster.stead(&format!("sandbox create before sts/db -n shop --backup {name}")).ok();
+    cluster.eventually("kubectl --context sandbox-before exec db-0 -- grep evening /data/rows");
     cluster.sh(&format!("{undo} --yes")).ok();
     has(cluster, "db-0", "evening");
 }

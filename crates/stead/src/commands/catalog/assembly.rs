@@ -207,7 +207,9 @@ impl<'a> Assembly<'a> {
         let Some(saved) = entry.saved.as_ref().filter(|_| !self.is_base(entry)) else { return };
         let scope = &entry.point.scope;
         let is_all = is_newer && !scope.is_cluster() && self.catalog.query.target.contains(scope);
-        let mut layer = if is_all {
+        // A snapshot has only its claims, which name no application.
+        let is_snapshot = self.catalog.query.reads_snapshots && entry.point.form != Form::Backup;
+        let mut layer = if is_all || is_snapshot {
             saved.objects.clone()
         } else {
             objects_of(&saved.objects, part, &|key| saved.objects.get(key).cloned())

@@ -53,9 +53,10 @@ pub fn fill(sandbox: &mut Sandbox, catalog: Catalog, rules: Option<&Rules>) -> R
         }
     }
     let reasons: String = remarks.iter().map(|remark| format!("\n  {remark}")).collect();
+    let age = catalog.query.before.map(|time| format!(" from before {time}")).unwrap_or_default();
     ensure!(
         !assembly.plan.sources.is_empty(),
-        "no such backup has data of {}; `stead backups` lists all{reasons}",
+        "no such backup{age} has data of {}; `stead backups` lists all{reasons}",
         target.arguments()
     );
     sandbox.record.source = describe(&assembly, sandbox.record.backup.is_some());
