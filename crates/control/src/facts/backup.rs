@@ -39,6 +39,8 @@ pub fn set_of(backup: &Object) -> Option<Key> {
 
 /// With the name of a SetBackup, the key of the job that runs its drill. No object has this kind.
 pub const DRILL: stead_api::KindName = "drills";
+/// Why a sandbox has ended that a person did not want.
+pub const SANDBOX_DELETED: &str = "it was deleted";
 
 /// The SetBackup whose drill has made a namespace. Only controllers can write that annotation.
 pub fn drill_of(namespace: &Object) -> Option<Key> {

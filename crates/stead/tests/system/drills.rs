@@ -97,7 +97,8 @@ fn a_drill_that_waits_is_explained_and_can_unseal_its_pods() {
     cluster.eventually("kubectl exec db-0 -- touch /dev/unsealed");
     cluster.stead("protect sts/db --schedule @yearly --check 'test -e /data/owners'").ok();
     cluster.eventually("stead why sts/db --data-dir data | grep 'db-0 of the drill is not ready: Readiness probe'");
-    cluster.kubectl("delete setbackups --all").ok();
+    cluster.stead("sandbox delete $(cd data/sandbox && echo drill-*)").ok();
+    cluster.event("its sandbox was deleted");
     cluster
         .stead("protect sts/db --schedule @yearly --check 'test -e /data/owners' --prepare 'touch /dev/unsealed'")
         .ok();

@@ -17,6 +17,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 use stead_client::Client;
+use stead_control::facts::backup::SANDBOX_DELETED;
 use stead_host::disk_pressure::require_without_pressure;
 use stead_host::rootless::sealed;
 use stead_io::files::{make_dirs, write_private};
@@ -193,7 +194,7 @@ pub fn main(arguments: &[String]) -> Result<()> {
     writeln!(std::io::stdout())?;
     let mut is_kept = false;
     let why = watch(sandbox, &mut is_kept).err().map(|why| format!("{why:#}"));
-    let _ = writeln!(std::io::stdout(), "{}", why.as_deref().unwrap_or("it was deleted"));
+    let _ = writeln!(std::io::stdout(), "{}", why.as_deref().unwrap_or(SANDBOX_DELETED));
     drop(life);
     removal::remove(sandbox, &directory)?;
     why.filter(|_| is_kept).map_or(Ok(()), |why| removal::note_end(sandbox, &why))

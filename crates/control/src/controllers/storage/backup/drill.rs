@@ -30,7 +30,7 @@ pub use self::namespace::rules_of;
 use super::on_refusal;
 use crate::controllers::storage::volume::directory;
 use crate::controllers::storage::volume::search::promised;
-use crate::facts::backup::{DRILL, drill_of, schedule_of};
+use crate::facts::backup::{DRILL, SANDBOX_DELETED, drill_of, schedule_of};
 use crate::facts::names::{
     CLAIM, CONFIG_MAP, NAMESPACE, NETWORK_POLICY, POD, SECRET, SET_BACKUP, SET_RESTORE, STATEFUL_SET,
 };
@@ -216,6 +216,7 @@ impl<'a> Drill<'a> {
         match result {
             Some(DrillPhase::Passed) => self.pass(),
             Some(_) => return Err(self.blame(why)),
+            None if why == SANDBOX_DELETED => return Err("its sandbox was deleted; `stead drill` tries again".into()),
             None if self.spec.application.is_some() || self.drill_spec().prepare.is_some() => return Err(why),
             None => self.begin_in_namespace(&why)?,
         }
