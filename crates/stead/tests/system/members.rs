@@ -43,4 +43,6 @@ fn one_member_is_restored_and_emptied_while_the_others_serve() {
     cluster.kubectl("scale sts db --replicas 5").ok();
     cluster.eventually("kubectl get pod db-4");
     cluster.sh("! kubectl get events | grep 'db-[34] starts on an empty'").ok();
+    cluster.kubectl("scale sts db --replicas 0").ok();
+    assert!(cluster.stead("backup sts/db").fails().contains("is scaled to 0"));
 }

@@ -6,11 +6,11 @@ use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
 use stead_cli::flags::Backup;
 use stead_client::Client;
-use stead_control::names::SET_BACKUP;
+use stead_control::names::{SET_BACKUP, STATEFUL_SET};
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus};
 use stead_planner::application;
-use stead_planner::target::Target;
+use stead_planner::target::{SET, Target};
 use stead_safety::protection::Protection;
 
 use crate::commands::protect;
@@ -33,6 +33,7 @@ pub fn run(asked: &Backup, target: Target) -> Result<()> {
     };
     let protection = Protection { target, repository: repository.as_deref() };
     protect::check_targets(client, &protection)?;
+    require_replicas(client, &protection.target)?;
     let backup = client.create(&protection.collection(), &protection.backup())?;
     let key =
         Key::new(SET_BACKUP, &protection.target.namespace, backup["metadata"]["name"].as_str().unwrap_or_default());
@@ -46,6 +47,20 @@ pub fn run(asked: &Backup, target: Target) -> Result<()> {
     );
     if let Some(gaps) = status.message {
         complain!("stead: {gaps}");
+    }
+    Ok(())
+}
+
+/// The backup of a set has the claims of its replicas, and would wait for the first.
+pub fn require_replicas(client: Client, target: &Target) -> Result<()> {
+    let Target { namespace, kind, name } = target;
+    if kind == SET
+        && let Some(set) = client.object(&Key::new(STATEFUL_SET, namespace, name))?
+    {
+        ensure!(
+            set["spec"]["replicas"] != 0 || set["spec"]["volumeClaimTemplates"][0].is_null(),
+            "{target} is scaled to 0; name ns/{namespace} in its place, which has all claims of the namespace"
+        );
     }
     Ok(())
 }

@@ -49,6 +49,7 @@ pub fn of_command(asked: &CreateSandbox, target: &Target, sandbox: &mut Sandbox)
         catalog.read_records()?;
         return Ok(catalog);
     }
+    now::require_replicas(sandbox.outside(), target)?;
     let name = format!("sandbox-{:016x}", stead_io::random::number()?);
     sandbox.record.backup = Some(name.clone());
     sandbox.save()?;
