@@ -80,6 +80,8 @@ fn is_refused(cluster: &Cluster, object: Value, why: &str) {
 #[test]
 fn nothing_gets_out_and_nothing_stays() {
     let cluster = &sets::cluster("sandbox", 2);
+    // That of BusyBox falls back on writes.
+    images::load(cluster, &images::busybox_with("box:1", &["fallocate"]));
     let mut set = sets::manifest(cluster, "db", &[]);
     set["spec"]["replicas"] = json!(1);
     sets::roll_out(cluster, &set);
@@ -103,6 +105,9 @@ fn nothing_gets_out_and_nothing_stays() {
     cluster
         .sh(&format!("{COPY} exec db-0 -- sh -c 'touch /log/copy; cat /proc/1/oom_score_adj' && ! ls log/copy"))
         .says("1000");
+    let allocate = |size: &str| cluster.sh(&format!("{COPY} exec db-0 -- /usr/bin/fallocate -l {size} /data/large"));
+    allocate("1M").ok();
+    assert!(allocate("100M").fails().contains("not supported"));
     assert!(cluster.sh(&format!("{COPY} run root --image box:1 --privileged")).fails().contains("is privileged"));
     let spec =
         json!({"hostPath": {"path": cluster.dir}, "capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"]});

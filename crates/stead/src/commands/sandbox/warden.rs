@@ -30,7 +30,8 @@ use super::removal;
 use crate::commands::lifecycle;
 
 pub const COMMAND: &str = "keep-sandbox";
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// A pod would have to write several gigabytes a second to use the margin up between two looks.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// A sandbox goes this long before the cluster's own thresholds, or with a twentieth of a small disk.
 const MARGIN_BYTES: u64 = 256 << 20;
 /// What the creator tells the warden.
