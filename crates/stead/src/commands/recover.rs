@@ -40,8 +40,17 @@ pub fn run(mut asked: Recover) -> Result<()> {
     let mut agreed = Vec::new();
     let mut taken = Vec::new();
     let mut left_over = Vec::new();
+    let mut is_resumed = false;
     loop {
         let look = Look::take(&asked, &wishes)?;
+        if taken.is_empty() && site::has_taken_over(&asked, &look, &mut wishes) {
+            tell!("An earlier run has restored the site on this machine.");
+            is_resumed = true;
+        }
+        if is_resumed && look.found.here == Here::Works && !asked.dry_run {
+            super::context::merge(None, dir)?;
+            site::keep_keys(&asked, &look.catalog)?;
+        }
         if !taken.is_empty() {
             if look.found.here == Here::Node {
                 return Ok(());

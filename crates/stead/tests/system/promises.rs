@@ -185,6 +185,10 @@ impl Run<'_> {
             self.cluster.sh(&format!("on server {command} --dry-run --data-dir data")).says("To take these steps");
         println!("{plan}");
         self.cluster.sh(&format!("on server {}", plan.lines().last().unwrap())).ok();
+        // As after an interruption at its very end.
+        if plan.lines().last().unwrap().contains("--lost node-0") {
+            self.cluster.sh(&format!("on server {}", plan.lines().last().unwrap())).says("An earlier run has restored");
+        }
         if plan.contains("use `stead image load`") {
             self.load_image();
         }

@@ -11,7 +11,10 @@ use stead_control::facts::cluster;
 use stead_control::names::REPOSITORY;
 use stead_json::json;
 use stead_kinds::stead::repository::RepositorySpec;
+use stead_recovery::findings::Here;
+use stead_recovery::plan::Wishes;
 
+use super::Look;
 use crate::commands::backup::repository::ask_to_reopen;
 use crate::commands::catalog::Catalog;
 use crate::commands::lifecycle::restart_around;
@@ -21,6 +24,16 @@ use crate::commands::{context, repository};
 
 /// In the data directory of a new cluster, until it has all applications.
 pub const UNFINISHED: &str = "rebuild.unfinished";
+
+/// Whether the command of a site's recovery is run again. The lost machine that it names is this one by then, and is
+/// taken out of the wishes.
+pub fn has_taken_over(asked: &Recover, look: &Look, wishes: &mut Wishes) -> bool {
+    let Some(lost) = wishes.lost.as_mut().filter(|_| asked.from.is_some()) else { return false };
+    let is_running = matches!(look.found.here, Here::Works | Here::Stopped);
+    let count = lost.len();
+    lost.retain(|name| !is_running || !look.found.machines.iter().any(|one| one.is_own && one.name == *name));
+    lost.len() < count
+}
 
 /// The keys in the backup may have been withdrawn since, as after a break-in.
 pub fn keep_keys(asked: &Recover, catalog: &Catalog) -> Result<()> {
