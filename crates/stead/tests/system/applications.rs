@@ -180,7 +180,7 @@ fn an_operators_deployment_comes_back_on_an_empty_machine() {
     cluster.sh(&format!("{} --yes", said.lines().find_map(|line| line.strip_prefix("To undo this:")).unwrap())).ok();
     assert_eq!(cluster.value("wiki w -n shop", "{.status.leader}"), "b");
 
-    // The new cluster has the usual port and ranges, so it gets a network of its own.
+    // The new cluster has the usual port, so it gets a network of its own.
     cluster.stead("delete").ok();
     let site = crate::site::Site::without_cluster("application-site");
     let new = &site.cluster;
@@ -190,6 +190,7 @@ fn an_operators_deployment_comes_back_on_an_empty_machine() {
     );
     new.sh(&recover).says("All steps are taken");
     has(new, "deploy/wiki", "first");
+    assert_eq!(new.value("service kubernetes", "{.spec.clusterIP}"), format!("10.{}.0.1", cluster.network));
     new.kubectl("-n shop get secret/password setbackup/wiki-w-offsite backuprepository/offsite").ok();
     assert_eq!(new.value("wiki w -n shop", "{.status.leader}"), "a");
     wiki["metadata"]["ownerReferences"][0]["uid"] = json!(new.value("wiki w -n shop", "{.metadata.uid}"));

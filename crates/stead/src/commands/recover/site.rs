@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::path::Path;
 
 use anyhow::{Result, ensure};
 use stead_api::{Key, LabelSelector};
@@ -13,6 +14,7 @@ use stead_json::json;
 use stead_kinds::stead::repository::RepositorySpec;
 use stead_recovery::findings::Here;
 use stead_recovery::plan::Wishes;
+use stead_serve::config::Config;
 
 use super::Look;
 use crate::commands::backup::repository::ask_to_reopen;
@@ -20,7 +22,8 @@ use crate::commands::catalog::Catalog;
 use crate::commands::lifecycle::restart_around;
 use crate::commands::restore::directories::Directories;
 use crate::commands::restore::part::Part;
-use crate::commands::{context, repository};
+use crate::commands::{context, install_service, lifecycle, repository};
+use crate::complain;
 
 /// In the data directory of a new cluster, until it has all applications.
 pub const UNFINISHED: &str = "rebuild.unfinished";
@@ -62,7 +65,7 @@ pub fn rebuild(asked: &Recover, catalog: &Catalog) -> Result<()> {
     let client = Client::new(dir);
     stead_io::files::write_private(&dir.join(UNFINISHED), b"")?;
     if !client.is_up() {
-        restart_around(dir, &[], || Ok(()))?;
+        start_like_lost(dir, catalog)?;
     }
     context::merge(None, dir)?;
     let lost = &catalog.cluster;
@@ -88,6 +91,26 @@ pub fn rebuild(asked: &Recover, catalog: &Catalog) -> Result<()> {
     }
     ensure!(failures.is_empty(), "this is left to do:\n  {}", failures.join("\n  "));
     Ok(fs::remove_file(dir.join(UNFINISHED))?)
+}
+
+/// Members find each other only under their old addresses and names, so the new cluster gets the lost one's ranges.
+fn start_like_lost(dir: &Path, catalog: &Catalog) -> Result<()> {
+    let layout = catalog.entries.iter().find_map(|entry| entry.saved.as_ref()?.manifest.layout.as_ref());
+    let mut flags = Vec::new();
+    for (setting, flag) in
+        [("podCidr", "--pod-cidr"), ("serviceCidr", "--service-cidr"), ("dnsIp", "--dns-ip"), ("domain", "--domain")]
+    {
+        let value = layout.and_then(|layout| layout.settings.get(setting)?.as_str());
+        flags.extend(value.map(|value| format!("{flag}={value}")));
+    }
+    if !flags.is_empty() && Config::read(dir)?.is_none() {
+        match lifecycle::start_with(dir, &flags) {
+            Ok(()) if !install_service::is_installed(dir) => return Ok(()),
+            Ok(()) => lifecycle::stop(dir, Some(0))?,
+            Err(why) => complain!("stead: the new cluster gets other address ranges than the lost one: {why:#}"),
+        }
+    }
+    restart_around(dir, &[], || Ok(()))
 }
 
 /// It gets its old name, which the restored schedules use.
