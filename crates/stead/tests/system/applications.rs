@@ -103,6 +103,7 @@ fn a_set_goes_back_in_time_and_forth_again() {
         .ok();
     finalize("null");
     cluster.eventually("kubectl -n shop get events | grep 'is being restored'");
+    cluster.stead("recover --dry-run").says("pods wait for a restore");
     let status = cluster.stead("status").out;
     let rest = status.lines().find(|line| line.contains("--before")).expect(&status);
     let said = cluster.sh(&format!("{} --yes", rest.split('`').nth(1).unwrap())).says("the pods still wait");

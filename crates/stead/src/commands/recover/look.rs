@@ -1,13 +1,16 @@
 //! Gathers what is left: the state of this machine, the other machines, the volumes and the backups.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::Result;
 use stead_backup_restic::RECORD;
 use stead_cli::flags::Recover;
 use stead_client::Client;
+use stead_control::names::VOLUME;
 use stead_host::workspace::Workspace;
 use stead_io::etcd_status::{Member, MemberState};
+use stead_kinds::persistentvolume::directory::RESTORE_COMMAND;
 use stead_recovery::findings::{Findings, Here, Reach};
 use stead_recovery::plan::Wishes;
 use stead_serve::config::Config;
@@ -59,6 +62,10 @@ impl Look {
         let lost = found.volumes.iter().filter(|volume| volume.is_missing || !remains(&volume.node));
         let lost = lost.map(|volume| volume.claim.clone()).collect();
         found.remarks = backups::choose(&mut catalog, &objects, &mut found.volumes, &lost)?;
+        let volumes = objects.snapshot.list(VOLUME, "");
+        for command in BTreeSet::from_iter(volumes.filter_map(|volume| volume.meta.annotation(RESTORE_COMMAND))) {
+            found.remarks.push(format!("pods wait for a restore; if that was interrupted, run `{command}`"));
+        }
         Ok(Look { found, catalog, obstacles: Vec::new() })
     }
 

@@ -52,7 +52,7 @@ pub fn plan(plan: &Plan) {
     if !plan.steps.is_empty() {
         tell!("\nPlan:");
     } else if plan.obstacles.is_empty() {
-        tell!("\nThere is nothing to recover.");
+        tell!("\nThere is nothing to recover. What was deleted by mistake comes back with `stead restore`.");
     }
     for (index, step) in plan.steps.iter().enumerate() {
         tell!("  {}. {step}\n     loses: {}", index + 1, step.losses().join("\n            "));
