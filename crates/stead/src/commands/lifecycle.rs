@@ -50,6 +50,7 @@ pub fn up(up: &Up) -> Result<Merged> {
     let data_dir = up.cluster.data_dir.as_path();
     let client = Client::new(data_dir);
     up.minikube.notes.iter().for_each(|note| complain!("stead: {note}"));
+    require_answer(data_dir)?;
     if up.server.wants_ha()
         && client.is_up()
         && description(data_dir)["etcd"].is_null()
@@ -170,6 +171,7 @@ pub fn up_as_node(up: &Up) -> Result<()> {
     anyhow::ensure!(up.contents == Contents::default(), "--apply and --wait are for the server");
     let data_dir = &up.cluster.data_dir;
     let client = Client::new(data_dir);
+    require_answer(data_dir)?;
     if !client.is_up() {
         start(up)?;
     } else if let Some(differences) = in_force::look(up)? {
@@ -181,6 +183,20 @@ pub fn up_as_node(up: &Up) -> Result<()> {
         complain!("stead: {trouble}");
     }
     super::doctor::paths::warn(data_dir);
+    Ok(())
+}
+
+/// Fails if the server's process takes connections and does not answer them. No server at all is no failure.
+pub fn require_answer(data_dir: &Path) -> Result<()> {
+    const TIMEOUT: Duration = Duration::from_secs(30);
+    let answer = Client::new(data_dir).within(TIMEOUT).get("/version");
+    anyhow::ensure!(
+        !matches!(answer, Err(stead_client::Error::Timeout(_))),
+        "the server of {} has not answered for {} s; see `ps -Lo pid,stat,wchan -C stead`: in state T it is stopped, and \
+         `kill -CONT PID` lets it go on; in state D it waits for a disk that hangs, and cannot end before that responds",
+        data_dir.display(),
+        TIMEOUT.as_secs()
+    );
     Ok(())
 }
 

@@ -22,6 +22,8 @@ use self::ordinals::Ordinal;
 use super::pause;
 use crate::tell;
 
+/// A check that hangs would pass for one that has found nothing.
+const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 const WATCH_PAUSE: Duration = Duration::from_millis(500);
 /// The most pods shown of one set. Those that are not ready come first.
 const PODS_SHOWN_MAX: usize = 20;
@@ -126,7 +128,8 @@ fn pod_lines(namespace: &str, mut pods: Vec<Ordinal>, lines: &mut Vec<String>) {
 
 fn picture(asked: &flags::Status) -> Result<Picture> {
     let data_dir = &asked.cluster.data_dir;
-    let client = Client::new(data_dir);
+    super::lifecycle::require_answer(data_dir)?;
+    let client = Client::new(data_dir).within(CALL_TIMEOUT);
     let mut lines = Vec::new();
     if !client.is_up() {
         super::lifecycle::data_disk::require(data_dir)?;

@@ -9,6 +9,17 @@ fn the_server_tells_how_it_is() {
     cluster.tells(&[("checks", checks_are_told), ("metrics", requests_are_counted), ("rights", only_some_may_look)]);
 }
 
+#[test]
+fn a_check_fails_while_the_server_hangs() {
+    let cluster = Cluster::new("hung-server");
+    cluster.start("--no-node").ok();
+    let pid = cluster.pid();
+    let check = cluster
+        .sh(&format!("kill -STOP {pid}; stead status --check --data-dir data; code=$?; kill -CONT {pid}; exit $code"));
+    assert!(check.fails().contains("has not answered for 30 s"));
+    cluster.eventually("stead status --check --data-dir data");
+}
+
 fn raw(cluster: &Cluster, path: &str) -> crate::cluster::Outcome {
     cluster.kubectl(&format!("get --raw '{path}'"))
 }

@@ -26,6 +26,7 @@ pub(crate) struct Report {
 /// # Errors
 /// When the cluster is not up.
 pub fn run(data_dir: &Path) -> Result<usize> {
+    lifecycle::require_answer(data_dir)?;
     if !Client::new(data_dir).is_up() {
         let report = not_up(data_dir);
         tell!("{report}");
@@ -43,7 +44,7 @@ pub(crate) fn not_up(data_dir: &Path) -> Value {
 }
 
 pub(crate) fn of(data_dir: &Path) -> Result<Report> {
-    let client = Client::new(data_dir);
+    let client = Client::new(data_dir).within(super::CALL_TIMEOUT);
     let mut report = client.status_document()?;
     let status = Status::of(&report);
     let problems = status.all_problems();
