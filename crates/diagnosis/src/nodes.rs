@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use stead_api::Object;
-use stead_control::names::{CLAIM, POD};
+use stead_control::facts::backup::MANAGED_BY;
+use stead_control::names::{CLAIM, NODE, POD, SNAPSHOT, SNAPSHOT_CONTENT};
 use stead_json::Value;
 use stead_kinds::persistentvolume::moves;
 
@@ -63,6 +64,8 @@ pub fn deletion(cluster: &Cluster, object: &Object, value: &Value) -> Option<Adv
                 "see `kubectl get volumemoves`; to run it there again: kubectl uncordon {node}"
             )
         }
+        // Each backup that fails meanwhile leaves one, and the node has a finding of its own.
+        _ if object.key.kind == SNAPSHOT && awaits_absent_node(cluster, value) => None,
         _ if !object.meta.finalizers.is_empty() => {
             advice!(
                 "is being deleted, and waits for the finalizers {finalizers}",
@@ -74,4 +77,11 @@ pub fn deletion(cluster: &Cluster, object: &Object, value: &Value) -> Option<Adv
         }
         _ => None,
     }
+}
+
+fn awaits_absent_node(cluster: &Cluster, snapshot: &Value) -> bool {
+    let content =
+        cluster.snapshot.find(SNAPSHOT_CONTENT, "", text(&snapshot["status"]["boundVolumeSnapshotContentName"]));
+    let node = content.and_then(|content| cluster.snapshot.find(NODE, "", content.meta.label(MANAGED_BY)?));
+    node.is_some_and(|node| !crate::is_ready(&node.value()))
 }

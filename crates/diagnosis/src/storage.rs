@@ -4,7 +4,7 @@ use stead_api::Object;
 use stead_control::duties::{self, BACKUP, Duty};
 use stead_control::facts::matching;
 use stead_control::facts::volume::class_name;
-use stead_control::names::{DIRECTORY_PROVISIONER, HOSTNAME, NODE, STORAGE_CLASS, VOLUME};
+use stead_control::names::{DIRECTORY_PROVISIONER, HOSTNAME, NODE, REPOSITORY, STORAGE_CLASS, VOLUME};
 use stead_json::Value;
 use stead_kinds::persistentvolume::identity::{NOTICE, Record, State};
 use stead_kinds::persistentvolume::is_reserved_for;
@@ -265,7 +265,17 @@ fn is_made_up_for(cluster: &Cluster, failed: &Object) -> bool {
 
 fn overdue(cluster: &Cluster, object: &Object, counts: impl Fn(&Duty) -> bool) -> Option<Advice> {
     let why = duties::of(object, cluster.now).into_iter().filter(counts).find_map(|duty| duty.lapse(cluster.now))?;
-    advice!("is overdue: {why}", "see whether its repository and its disks answer; `stead logs` may tell more")
+    let repository = match SetBackup::of(object) {
+        _ if object.key.kind == REPOSITORY => Some(object.key.name.to_string()),
+        backup => backup.ok().and_then(|backup| backup.spec.repository),
+    };
+    match repository {
+        Some(name) => advice!(
+            "is overdue: {why}",
+            "see with `stead backups --from {name}` whether repository {name} answers, and with `dmesg` whether the disks do"
+        ),
+        None => advice!("is overdue: {why}", "see with `dmesg` whether its disks answer; `stead logs` may tell more"),
+    }
 }
 
 pub fn restore(_: &Cluster, _: &Object, value: &Value) -> Option<Advice> {

@@ -41,7 +41,11 @@ fn snapshot(objects: &[(KindName, &str)]) -> Snapshot {
             value["metadata"][field] = text.into();
         }
         Object::of_value(
-            Key::new(kind, if [NODE, VOLUME, INGRESS_CLASS].contains(kind) { "" } else { "n" }, &name),
+            Key::new(
+                kind,
+                if [NODE, VOLUME, INGRESS_CLASS, SNAPSHOT_CONTENT].contains(kind) { "" } else { "n" },
+                &name,
+            ),
             &value,
             &registry.fields(kind),
         )
@@ -230,4 +234,16 @@ fn a_backup_of_velero_that_counts_on_snapshots_is_empty() {
     }
     let later = "{metadata: {name: later, creationTimestamp: THEN}, spec: {defaultVolumesToFsBackup: true}, status: {phase: Completed}}";
     assert_eq!(findings(&[(VOLUME, &volume), (velero::BACKUP, &backup("")), (velero::BACKUP, later)]), "");
+}
+
+#[test]
+fn a_snapshot_that_waits_for_a_silent_node_is_no_further_problem() {
+    let lost = (NODE, "status: {conditions: [{type: Ready, status: Unknown}]}");
+    let content = (SNAPSHOT_CONTENT, "metadata: {labels: {snapshot.storage.kubernetes.io/managed-by: x}}");
+    let going = (
+        SNAPSHOT,
+        "{metadata: {deletionTimestamp: THEN, finalizers: [a/b]}, status: {boundVolumeSnapshotContentName: x}}",
+    );
+    assert_eq!(findings(&[lost, content, going]), "Node has stopped reporting. ");
+    assert!(findings(&[READY, content, going]).contains("waits for the finalizers"));
 }
