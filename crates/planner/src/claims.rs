@@ -7,6 +7,7 @@ use stead_api::{Key, KindName};
 use stead_json::Value;
 use stead_kinds::names::{CLAIM, CRON_JOB, DAEMON_SET, DEPLOYMENT, POD, STATEFUL_SET};
 use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
+use stead_kinds::statefulset::options::{RESERVE_ORDINALS, ordinals, replica_ranges};
 
 use crate::history::History;
 use crate::list;
@@ -114,19 +115,21 @@ struct Search<'a> {
 impl Search<'_> {
     fn add_set(&mut self, set: &Key) {
         let spec = &self.objects[set]["spec"];
-        let first = spec["ordinals"]["start"].as_u64().unwrap_or(0);
-        let replicas = spec["replicas"].as_u64().unwrap_or(1);
-        let group = |ordinal: u64| format!("{POD} {}-{ordinal}", name_of(set));
+        let first = spec["ordinals"]["start"].as_i64().unwrap_or(0).clamp(0, i32::MAX.into());
+        let replicas = spec["replicas"].as_i64().unwrap_or(1).clamp(0, i32::MAX.into());
+        let reserved = self.objects[set]["metadata"]["annotations"][RESERVE_ORDINALS].as_str().unwrap_or_default();
+        let wanted = replica_ranges(first, replicas, &ordinals(reserved).unwrap_or_default());
+        let group = |ordinal: i64| format!("{POD} {}-{ordinal}", name_of(set));
         for template in list(&spec["volumeClaimTemplates"]) {
             let prefix = format!("{}-{}-", template["metadata"]["name"].as_str().unwrap_or_default(), set.name);
             for (claim, _) in self.objects.range(Key::new(CLAIM, &set.namespace, &prefix)..) {
                 if claim.kind != CLAIM || claim.namespace != set.namespace || !claim.name.starts_with(&prefix) {
                     break;
                 }
-                let Ok(ordinal) = claim.name[prefix.len()..].parse::<u64>() else { continue };
-                // With reserved ordinals, the pods tell what the count does not.
+                let Ok(ordinal) = claim.name[prefix.len()..].parse::<u32>().map(i64::from) else { continue };
+                // The pod of a scale-down may still run.
                 let pod = Key::new(POD, &set.namespace, &format!("{}-{ordinal}", set.name));
-                let is_used = (first..first + replicas).contains(&ordinal) || self.objects.contains_key(&pod);
+                let is_used = wanted.iter().any(|range| range.contains(&ordinal)) || self.objects.contains_key(&pod);
                 self.add(claim, set, Some(group(ordinal)), !is_used);
             }
         }

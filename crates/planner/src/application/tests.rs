@@ -75,3 +75,12 @@ fn only_the_claims_of_one_pod_of_one_application_belong_together() {
     assert!(group("data-db-0") != group("dumps") && group("data-db-0") != group("data-db-1"));
     assert!(claims["shop/data-db-1"].is_spare && !claims["shop/data-db-0"].is_spare);
 }
+
+#[test]
+fn the_claim_of_a_reserved_ordinal_is_spare() {
+    let mut all = namespace();
+    let set = all.get_mut(&Key::new(STATEFUL_SET, "shop", "db")).unwrap();
+    set["metadata"]["annotations"]["stead.local/reserve-ordinals"] = json!("0");
+    let claims = claims_in(&all);
+    assert!(claims["shop/wal-db-0"].is_spare && !claims["shop/data-db-1"].is_spare);
+}
