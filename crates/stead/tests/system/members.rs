@@ -25,6 +25,18 @@ fn a_crashing_member_shows_its_last_log_and_stops_no_backup() {
 }
 
 #[test]
+fn a_hook_that_fails_in_every_member_fails_the_backup() {
+    let cluster = &sets::cluster("unready-members", 1);
+    let mut set = sets::manifest(cluster, "db", &[("before-snapshot", "exit 3")]);
+    set["spec"]["replicas"] = json!(1);
+    set["spec"]["template"]["spec"]["containers"][0]["command"][2] = json!("touch /dev/up; sleep 3600");
+    sets::roll_out(cluster, &set);
+    cluster.kubectl("exec db-0 -- rm /dev/up").ok();
+    cluster.kubectl("wait pod/db-0 --for=condition=Ready=false --timeout=60s").ok();
+    assert!(cluster.stead("backup sts/db").fails().contains("before-snapshot failed in pod db-0"));
+}
+
+#[test]
 fn one_member_is_restored_and_emptied_while_the_others_serve() {
     let cluster = &sets::cluster("one-member", 1);
     sets::roll_out(cluster, &sets::manifest(cluster, "db", &[]));

@@ -1,7 +1,8 @@
 //! Runs the hooks of a backup in the pods of its sets.
 //!
 //! A member that is down must not keep the others from their backup. Its volume is copied as a power cut would leave
-//! it, and the status names the hook that it has missed.
+//! it, and the status names the hook that it has missed. A hook that has run and failed must have succeeded in another
+//! member, because it may be what writes the data to the volume.
 
 use stead_api::Object;
 use stead_kinds::statefulset::options::{Hook, Hooks};
@@ -42,10 +43,17 @@ pub fn run(
     let mut missed = Vec::new();
     for set in sets {
         let Some(hook) = moment.hook(&set.options.hooks) else { continue };
+        let mut has_succeeded = false;
+        let mut excused = None;
         for pod in pods_of(set, backup) {
             match hook::outcome(&set.view, pod, hook, &backup.meta.uid, plan) {
-                Outcome::Succeeded => {}
-                Outcome::Failed { lacked_container, .. } if lacked_container || is_down(set, pod, backup, plan) => {
+                Outcome::Succeeded => has_succeeded = true,
+                Outcome::Failed { why, lacked_container, .. }
+                    if lacked_container || is_down(set, pod, backup, plan) =>
+                {
+                    if !lacked_container {
+                        excused.get_or_insert(why);
+                    }
                     missed.push(format!("{} could not run in pod {}, which was down", hook.name, pod.key.name));
                 }
                 Outcome::Failed { why, .. } => failure = failure.or(Some(why)),
@@ -55,6 +63,9 @@ pub fn run(
                 }
                 Outcome::Running => is_over = false,
             }
+        }
+        if !has_succeeded {
+            failure = failure.or(excused);
         }
     }
     if !is_over {
@@ -84,8 +95,7 @@ fn pods_of<'a>(set: &Set<'a>, backup: &Object) -> Vec<&'a Object> {
 
 /// A pod in which the first hook has succeeded may be unready because of that hook, and then needs the second.
 fn is_down(set: &Set, pod: &Object, backup: &Object, plan: &mut Plan) -> bool {
-    let is_ready = facts::pod_condition(&pod.view(), "Ready").is_some_and(|ready| ready.status == "True");
     let first = set.options.hooks.before_snapshot.as_ref();
     let first = first.map(|hook| hook::outcome(&set.view, pod, hook, &backup.meta.uid, plan));
-    !is_ready && first != Some(Outcome::Succeeded)
+    !facts::is_ready(&pod.view()) && first != Some(Outcome::Succeeded)
 }
