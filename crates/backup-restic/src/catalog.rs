@@ -117,6 +117,7 @@ fn backup_of(record: &SnapshotFile) -> Backup {
         policy: Policy::from_tag(tag(record, "policy")),
         damage: None,
         drill: None,
+        was_checked: false,
         claims,
         has_files,
         id,

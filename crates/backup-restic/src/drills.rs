@@ -19,6 +19,8 @@ struct Note {
     /// Higher than that of each earlier note, whatever the clocks say.
     number: u64,
     result: DrillPhase,
+    #[serde(default)]
+    was_checked: bool,
 }
 
 /// In the order of their numbers.
@@ -34,15 +36,16 @@ fn read(opened: &Opened) -> Result<Vec<(Id, Note)>> {
     Ok(notes)
 }
 
-pub fn note(opened: &Opened, backup: String, result: DrillPhase) -> Result<()> {
+pub fn note(opened: &Opened, backup: String, result: DrillPhase, was_checked: bool) -> Result<()> {
     let number = read(opened)?.last().map_or(0, |(_, last)| last.number + 1);
-    opened.backend.add(DIRECTORY, opened.cipher.encode(&Note { backup, number, result })?).map(drop)
+    opened.backend.add(DIRECTORY, opened.cipher.encode(&Note { backup, number, result, was_checked })?).map(drop)
 }
 
 pub fn add_results(opened: &Opened, backups: &mut [Backup]) -> Result<()> {
     for (_, note) in read(opened)? {
         if let Some(backup) = backups.iter_mut().find(|backup| backup.id == note.backup) {
             backup.drill = Some(note.result);
+            backup.was_checked = note.was_checked;
         }
     }
     Ok(())

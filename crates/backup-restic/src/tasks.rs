@@ -70,6 +70,7 @@ pub enum Task {
     NoteDrill {
         backup: String,
         result: DrillPhase,
+        was_checked: bool,
     },
     /// Does nothing with read-only access.
     NoteRestores(Notes),
@@ -133,9 +134,9 @@ fn perform_in(opened: &Opened, access: &Access, task: Task) -> Result<Value> {
         Task::Commit { backup, record, members } => {
             commit::commit(opened, &lock_to_write()?, &backup, &record, &members, access.mode == Mode::ReadWrite)?;
         }
-        Task::NoteDrill { backup, result } => {
+        Task::NoteDrill { backup, result, was_checked } => {
             let _lock = lock_to_write()?;
-            drills::note(opened, backup, result)?;
+            drills::note(opened, backup, result, was_checked)?;
         }
         Task::NoteRestores(_) if access.mode == Mode::ReadOnly => {}
         Task::NoteRestores(notes) => restores::note(opened, &notes)?,

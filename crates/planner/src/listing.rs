@@ -41,6 +41,9 @@ pub struct Backup {
     /// The result of its last drill.
     #[serde(default)]
     pub drill: Option<DrillPhase>,
+    /// Whether that drill ran a check. If not, it has only seen the pods start.
+    #[serde(default)]
+    pub was_checked: bool,
 }
 
 impl Backup {

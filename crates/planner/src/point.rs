@@ -40,6 +40,8 @@ pub struct Point {
     /// All claims that its objects show. Empty until those are read.
     pub claims: Claims,
     pub drill: Option<DrillPhase>,
+    /// Whether that drill ran a check.
+    pub was_checked: bool,
     /// Why it cannot be restored.
     pub damage: Option<String>,
 }
@@ -108,6 +110,7 @@ impl Point {
             time: backup.time,
             scope: Target::parse(&backup.set, &backup.namespace).unwrap_or_default(),
             drill: backup.drill,
+            was_checked: backup.was_checked,
             damage: backup.damage.clone(),
             ..Point::default()
         }
@@ -131,6 +134,7 @@ impl Point {
             scope: application::of_backup(spec, namespace)?,
             is_fragment: spec.ordinal.is_some() && status.set_spec()["replicas"] != 1,
             drill: status.drill_result,
+            was_checked: status.was_checked == Some(true),
             damage: (status.phase == Phase::Unavailable).then(|| status.message.clone().unwrap_or_default()),
             ..Point::default()
         };

@@ -67,7 +67,7 @@ pub(crate) fn perform(server: &dyn Server, access: &Access, task: job::Task, wat
         }
         job::Task::AwaitPruning => Task::AwaitPruning,
         job::Task::NoteRestores(notes) => Task::NoteRestores(notes),
-        job::Task::NoteDrill { backup, result } => Task::NoteDrill { backup, result },
+        job::Task::NoteDrill { backup, result, was_checked } => Task::NoteDrill { backup, result, was_checked },
         job::Task::TryLock => Task::TryLock,
         job::Task::Prune { forgotten } => Task::Prune { forgotten, patience: PRUNE_LOCK_TIMEOUT },
     };

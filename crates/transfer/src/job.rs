@@ -84,6 +84,7 @@ pub enum Task {
     NoteDrill {
         backup: String,
         result: DrillPhase,
+        was_checked: bool,
     },
     NoteRestores(stead_planner::history::Notes),
     /// Removes these backups and unused data.

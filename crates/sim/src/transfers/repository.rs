@@ -103,9 +103,10 @@ impl World {
                 let record = committed.get(backup).and_then(|one| one.record.clone());
                 record.map(Answer::SetRecord).ok_or_else(|| FailureKind::Damaged.because("it has no such record"))
             }
-            Task::NoteDrill { backup, result } => {
+            Task::NoteDrill { backup, result, was_checked } => {
                 if let Some(one) = committed.get_mut(backup) {
                     one.backup.drill = Some(*result);
+                    one.backup.was_checked = *was_checked;
                 }
                 Ok(Answer::Done)
             }

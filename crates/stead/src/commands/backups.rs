@@ -32,6 +32,8 @@ struct Row {
     /// The size of its files, unless a machine or a driver does not tell.
     bytes: Option<u64>,
     drill: Option<DrillPhase>,
+    /// Whether a drill that has passed ran a check.
+    was_checked: bool,
     notes: Vec<String>,
 }
 
@@ -150,6 +152,7 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
             place: entry.place(),
             bytes: size(catalog, entry, &mut sizes),
             drill: point.drill,
+            was_checked: point.was_checked,
             notes: notes.iter().filter(|(is_true, _)| *is_true).map(|(_, note)| note.to_string()).collect(),
         });
     }
@@ -185,14 +188,18 @@ fn size(catalog: &Catalog, entry: &Entry, measured: &mut BTreeMap<String, BTreeM
 
 fn table(rows: Vec<Row>) -> Table {
     let mut table = Table::new(&["time", "name", "id", "of", "place", "size", "drill", "notes"]);
-    for Row { name, id, time, of, place, bytes, drill, notes } in rows {
+    for Row { name, id, time, of, place, bytes, drill, was_checked, notes } in rows {
         let size = match bytes {
             None => "unknown".into(),
             Some(bytes) if bytes < 1 << 20 => format!("{}Ki", bytes.div_ceil(1 << 10)),
             Some(bytes) => format!("{}Mi", bytes.div_ceil(1 << 20)),
         };
         let id = if id == name { String::new() } else { id };
-        let drill = drill.map(|result| format!("{result:?}").to_lowercase()).unwrap_or_default();
+        let drill = match drill {
+            None => String::new(),
+            Some(DrillPhase::Passed) if !was_checked => "started".into(),
+            Some(result) => format!("{result:?}").to_lowercase(),
+        };
         let cells = [format!("{time:.0}"), name, id, of, place, size, drill, notes.join(", ")];
         table.row(cells.map(|cell| cell.replace(char::is_control, " ")));
     }

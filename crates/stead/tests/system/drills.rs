@@ -68,6 +68,8 @@ fn a_drill_proves_a_backup_in_isolation_and_leaves_nothing() {
     sets::roll_out(cluster, &large);
     cluster.stead("backup sts/large").ok();
     let said = cluster.stead("drill sts/large 2>&1").says("has started");
+    cluster.stead("backups sts/large").says(" started ");
+    cluster.eventually("stead backups sts/db --from disk --data-dir data | grep ' passed '");
     assert!(said.contains("it runs in a namespace") && !said.contains("proven"), "{said}");
     cluster.eventually("! kubectl get namespaces,pv | grep drill-");
     assert_eq!(sets::take_log(cluster, "db"), "", "no drill has written to the node's directory");

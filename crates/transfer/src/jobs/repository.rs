@@ -174,7 +174,8 @@ fn update_set_backups(subject: &Subject, before: &Snapshot, opened: Opened) -> R
         // Restored objects may be older than the last drill.
         let result = by_id.get(id).and_then(|backup| backup.drill);
         if result.is_some() && result != status.drill_result && status.drill_result == status.stored_drill_result {
-            let status = patch!(BackupStatus { drill_result: result, stored_drill_result: result });
+            let was_checked = by_id.get(id).map(|backup| backup.was_checked);
+            let status = patch!(BackupStatus { drill_result: result, stored_drill_result: result, was_checked });
             subject.context.write_and_forget(status_patch(object, status.into()));
         }
         if status.repository_error != error {

@@ -36,7 +36,8 @@ pub(super) async fn run(subject: &Subject<'_>) -> Result<()> {
         && status.stored_drill_result != Some(result)
     {
         let access = open_for(subject.context, &subject.object).await?.access;
-        subject.context.in_repository(&access, Task::NoteDrill { backup, result }).await?;
+        let was_checked = status.was_checked == Some(true);
+        subject.context.in_repository(&access, Task::NoteDrill { backup, result, was_checked }).await?;
         return subject.write_status(patch!(BackupStatus { stored_drill_result: Some(result) }).into()).await;
     }
     if status.phase != Phase::Uploading || status.id.is_some() || status.repository_error.is_some() {

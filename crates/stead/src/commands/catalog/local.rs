@@ -78,6 +78,7 @@ impl Catalog {
                 && status.drill_result != status.stored_drill_result
             {
                 point.drill = status.drill_result;
+                point.was_checked = status.was_checked == Some(true);
             }
             if damaged.contains(&point.id) {
                 point.damage.get_or_insert_with(|| "the last check has found data of it missing or corrupt".into());

@@ -357,14 +357,20 @@ impl<'a> Drill<'a> {
     /// or a drill of that backup alone could overturn the result with an earlier, weaker one.
     fn record(&mut self, result: DrillPhase) {
         let name = self.status.drill.backup.as_deref().unwrap_or_default();
+        let has_check = self.has_check();
         if *self.owner.key.name == *name {
-            self.status.drill_result = Some(result);
+            put_result(&mut self.status, result, has_check);
         } else if let Some(backup) = self.view.get(SET_BACKUP, &self.owner.key.namespace, name) {
-            let saved = BackupStatus::of(backup);
+            let mut saved = BackupStatus::of(backup);
+            put_result(&mut saved, result, has_check);
             let used = DrillSpec { schedule: None, ..self.drill_spec() };
             let check = Some(used).filter(DrillSpec::has_commands).or(saved.check.clone());
-            self.plan.set_status(backup, &BackupStatus { drill_result: Some(result), check, ..saved });
+            self.plan.set_status(backup, &BackupStatus { check, ..saved });
         }
+    }
+
+    fn has_check(&self) -> bool {
+        self.status.drill.has_check != Some(false) && self.drill_spec().command.is_some()
     }
 
     fn pass(&mut self) {
@@ -372,8 +378,7 @@ impl<'a> Drill<'a> {
         self.status.drill.phase = Some(DrillPhase::Passed);
         self.status.drill.seconds = Some(self.seconds());
         self.status.last_proven_restore_time = Some(facts::whole_seconds(self.view.now));
-        self.status.was_checked =
-            Some(self.status.drill.has_check != Some(false) && self.drill_spec().command.is_some());
+        self.status.was_checked = Some(self.has_check());
         self.status.drill_error = None;
         let backup = self.status.drill.backup.as_deref().unwrap_or_default();
         let seen = if self.status.was_checked == Some(true) { "was proven" } else { "has started, without a check," };
@@ -387,6 +392,14 @@ impl<'a> Drill<'a> {
         self.status.drill_error = Some(why.into());
         self.status.conditions.remove(PREPARED);
         self.plan.note(Note::warning(&self.owner.key, "DrillFailed", why));
+    }
+}
+
+fn put_result(tried: &mut BackupStatus, result: DrillPhase, has_check: bool) {
+    tried.drill_result = Some(result);
+    if result == DrillPhase::Passed && tried.was_checked.replace(has_check) != Some(has_check) {
+        // The repository has to learn that, too.
+        tried.stored_drill_result = None;
     }
 }
 
