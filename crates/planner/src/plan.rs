@@ -50,6 +50,7 @@ pub enum Doubt {
     Undone,
     Misdated,
     Partial,
+    FailedHook,
     OfEarlierClaim,
 }
 
@@ -63,6 +64,7 @@ impl fmt::Display for Doubt {
             Doubt::Undone => "which has data that a restore has since replaced",
             Doubt::Misdated => "whose date is in the future",
             Doubt::Partial => "which has only a part of the claim",
+            Doubt::FailedHook => "whose hook before-snapshot has failed",
             Doubt::OfEarlierClaim => "which has the data from before a claim was made anew",
         })
     }
@@ -225,8 +227,11 @@ impl<'a> Plan<'a> {
         let chosen = usable.min_by_key(|point| flaws(point));
         for member in group {
             if let Some(point) = chosen.filter(|point| member.is_in(point)) {
-                let is_partial = point.held[member.name] == Extent::Partial;
-                let doubt = flaws(point).worst().or(is_partial.then_some(Doubt::Partial));
+                let doubt = flaws(point).worst().or(match point.held[member.name] {
+                    Extent::Whole => None,
+                    Extent::Partial => Some(Doubt::Partial),
+                    Extent::WithoutHook => Some(Doubt::FailedHook),
+                });
                 self.sources.insert(member.name.into(), Source { point, doubt });
             } else if member.is_wanted {
                 self.lost.insert(member.name.into());

@@ -17,6 +17,10 @@ use crate::target::Target;
 
 /// A label of VolumeSnapshots: the name under which a restore has kept the data that it replaced.
 pub const UNDO: &str = "stead.local/undo";
+/// On a volume: the time of its last backup of the cluster, if the hook before-snapshot of its set has failed in that.
+pub const HOOK_FAILED_AT: &str = "stead.local/last-backup-without-hook";
+/// The reason in `status.leftOut` of a SetBackup for a claim of a running member whose hook has failed.
+pub const WITHOUT_HOOK: &str = "without what the hook before-snapshot would have written";
 
 #[derive(Clone, Debug, Default)]
 pub struct Point {
@@ -60,6 +64,8 @@ pub enum Extent {
     Whole,
     /// Without the paths that the claim excludes.
     Partial,
+    /// Without what its program had only in memory, if the hook that failed was to write that.
+    WithoutHook,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -141,7 +147,12 @@ impl Point {
         point.lacking.extend(status.left_out.iter().map(|gap| format!("{namespace}/{}", gap.claim)));
         for volume in &status.volumes {
             let claim = format!("{namespace}/{}", volume.claim);
-            let extent = if point.lacking.remove(&claim) { Extent::Partial } else { Extent::Whole };
+            let extent = match status.left_out.iter().find(|gap| gap.claim == volume.claim) {
+                None => Extent::Whole,
+                Some(gap) if gap.reason == WITHOUT_HOOK => Extent::WithoutHook,
+                Some(_) => Extent::Partial,
+            };
+            point.lacking.remove(&claim);
             point.held.insert(claim, extent);
         }
         Some(point)

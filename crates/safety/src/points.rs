@@ -11,7 +11,7 @@ use stead_kinds::persistentvolume::exclusions::Exclusions;
 use stead_kinds::stead::repository::BackupRepository;
 use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
 use stead_planner::claims::name_of;
-use stead_planner::point::{Extent, Form, Place, Point};
+use stead_planner::point::{Extent, Form, HOOK_FAILED_AT, Place, Point};
 use stead_store::Snapshot;
 
 use crate::buckets::Places;
@@ -59,10 +59,16 @@ fn of_cluster(objects: &Snapshot, namespace: &str, places: &Places) -> Vec<Point
     for claim in objects.list(CLAIM, namespace) {
         let volume = volume_name(claim).and_then(|name| objects.find(VOLUME, "", &name));
         let Some(time) = volume.and_then(|volume| volume.meta.annotation(LAST_BACKUP)?.parse().ok()) else { continue };
-        let is_partial = Exclusions::of_claim(claim).is_ok_and(|paths| !paths.is_empty());
+        let extent = if volume.is_some_and(|volume| volume.meta.annotation(HOOK_FAILED_AT).is_some()) {
+            Extent::WithoutHook
+        } else if Exclusions::of_claim(claim).is_ok_and(|paths| !paths.is_empty()) {
+            Extent::Partial
+        } else {
+            Extent::Whole
+        };
         let last = last_ones.entry(time).or_insert_with(|| Point { time, place: Place::Unwatched, ..Point::default() });
         for point in scheduled.iter_mut().filter(|point| point.time <= time).chain([last]) {
-            point.held.insert(name_of(&claim.key), if is_partial { Extent::Partial } else { Extent::Whole });
+            point.held.insert(name_of(&claim.key), extent);
         }
     }
     // The volume does not record the repository, which may be one that fails.

@@ -219,6 +219,15 @@ fn a_claim_outside_of_a_set_is_protected_with_the_cluster() {
     change(world, REPOSITORY, "far", json!({"status": {"lastSuccessfulTime": at(100)}}));
     change(world, VOLUME, "data-db-0", json!({"metadata": {"annotations": {"stead.local/last-backup": at(100)}}}));
     assert_eq!(outcomes(world)[2..], [FromCopy; 3]);
+    for (time, outcome) in [(json!(at(100)), Depends), (Value::Null, FromCopy)] {
+        change(
+            world,
+            VOLUME,
+            "data-db-0",
+            json!({"metadata": {"annotations": {stead_planner::point::HOOK_FAILED_AT: time}}}),
+        );
+        assert_eq!(outcomes(world)[2..], [outcome; 3]);
+    }
     let excluded = json!({"stead.local/exclude-paths-from-backup": "cache"});
     change(world, CLAIM, "data-db-0", json!({"metadata": {"annotations": excluded}}));
     assert_eq!(outcomes(world)[2..], [Depends; 3]);

@@ -25,14 +25,27 @@ fn a_crashing_member_shows_its_last_log_and_stops_no_backup() {
 }
 
 #[test]
-fn a_hook_that_fails_in_every_member_fails_the_backup() {
+fn nothing_is_promised_for_a_running_member_whose_hook_has_failed() {
     let cluster = &sets::cluster("unready-members", 1);
-    let mut set = sets::manifest(cluster, "db", &[("before-snapshot", "exit 3")]);
-    set["spec"]["replicas"] = json!(1);
+    let mut set = sets::manifest(cluster, "db", &[("before-snapshot", "test -e /dev/up")]);
+    set["spec"]["replicas"] = json!(2);
     set["spec"]["template"]["spec"]["containers"][0]["command"][2] = json!("touch /dev/up; sleep 3600");
     sets::roll_out(cluster, &set);
-    cluster.kubectl("exec db-0 -- rm /dev/up").ok();
-    cluster.kubectl("wait pod/db-0 --for=condition=Ready=false --timeout=60s").ok();
+    let make_unready = |pod: &str| {
+        cluster.kubectl(&format!("exec {pod} -- rm /dev/up")).ok();
+        cluster.kubectl(&format!("wait pod/{pod} --for=condition=Ready=false --timeout=60s")).ok();
+    };
+    make_unready("db-1");
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    cluster.stead("backup --to disk").ok();
+    cluster.eventually("kubectl get pv -o yaml | grep last-backup-without-hook");
+    cluster.stead("backup sts/db --to disk").ok();
+    let doubt = "whose hook before-snapshot has failed";
+    assert!(cluster.stead("status").out.contains(doubt));
+    let plan = cluster.stead("restore sts/db --dry-run").says("claim default/data-db-1 comes from backup");
+    assert_eq!(plan.matches(doubt).count(), 1, "{plan}");
+
+    make_unready("db-0");
     assert!(cluster.stead("backup sts/db").fails().contains("before-snapshot failed in pod db-0"));
 }
 

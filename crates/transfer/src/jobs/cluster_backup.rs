@@ -15,10 +15,11 @@ use stead_json::json;
 use stead_kinds::machine::has_joined;
 use stead_kinds::persistentvolume::directory::LAST_BACKUP;
 use stead_kinds::persistentvolume::is_reserved_for;
+use stead_planner::point::HOOK_FAILED_AT;
 use stead_store::Snapshot;
 
 use super::expiry::expire;
-use super::hooks::{Hooks, sets_with_hooks};
+use super::hooks::{Failures, Hooks, sets_with_hooks};
 use super::opening::cluster_identity;
 use crate::context::{Context, Session, order_all};
 use crate::job::{Record, Task};
@@ -39,9 +40,9 @@ pub struct Archive {
 /// Stages the volumes for `stead backup --volumes`. If one of them is missing, there is no backup.
 pub async fn stage_archive(context: &Context, destination: Destination) -> Result<Archive> {
     let machines = [context.connect("").await?];
-    let (moment, hook_failures) = copy_between_hooks(context, &machines, destination).await?;
+    let (moment, failures) = copy_between_hooks(context, &machines, destination).await?;
     let Answer::Staged { volumes, places } = machines[0].order(Order::Stage).await? else { return Err(unexpected()) };
-    Ok(Archive { moment, manifest: Manifest { hook_failures, ..Manifest::new(true, volumes) }, places })
+    Ok(Archive { moment, manifest: Manifest { hook_failures: failures.lines, ..Manifest::new(true, volumes) }, places })
 }
 
 /// The job of `stead backup --to`, whose backups form one series.
@@ -71,7 +72,7 @@ async fn attempt(
     let cluster = cluster_identity(context).await?;
     let (machines, absent) = connect_all(context).await?;
     let destination = Destination::Repository { id: access.id.clone(), may_leave_out: true };
-    let (moment, hook_failures) = copy_between_hooks(context, &machines, destination).await?;
+    let (moment, failures) = copy_between_hooks(context, &machines, destination).await?;
 
     let name = format!("cluster-{}", moment.time.strftime("%Y%m%d-%H%M%S"));
     let mut backup = Backup::new(context.unique(), &name, series, moment.time);
@@ -94,15 +95,18 @@ async fn attempt(
     }
     backup.volumes = members.len() as u64;
     backup.is_incomplete = !missed.is_empty();
-    let manifest = Manifest { hook_failures, ..Manifest::new(true, volumes) };
+    let manifest = Manifest { hook_failures: failures.lines.clone(), ..Manifest::new(true, volumes) };
     let record = Record::Cluster { objects: moment.objects.clone(), manifest: manifest.clone() };
     let commit = Task::Commit { backup: Box::new(backup.clone()), members, record: Box::new(record) };
     let objects = context.in_repository(access, commit).await?.count()? as usize;
 
-    let note = json!({"metadata": {"annotations": {LAST_BACKUP: time(moment.time)}}});
     for volume in manifest.volumes.iter().filter(|volume| volume.member.is_some()) {
         if let Some(object) = moment.objects.find(VOLUME, "", &volume.name) {
-            context.write_and_forget(patch(&object.key, "", note.clone()));
+            let claim = stead_control::facts::volume::claim_of(object);
+            let is_unprepared = claim.is_some_and(|claim| failures.has_unprepared(&moment.objects, &claim));
+            let note =
+                json!({LAST_BACKUP: time(moment.time), HOOK_FAILED_AT: is_unprepared.then(|| time(moment.time))});
+            context.write_and_forget(patch(&object.key, "", json!({"metadata": {"annotations": note}})));
         }
     }
     let paused_milliseconds = moment.paused.as_millis() as u64;
@@ -129,12 +133,11 @@ async fn connect_all(context: &Context) -> Result<(Vec<Session>, BTreeSet<String
     Ok((machines, absent))
 }
 
-/// Returns the moment of the copies, and a line for each set whose hooks have failed.
 async fn copy_between_hooks(
     context: &Context,
     machines: &[Session],
     destination: Destination,
-) -> Result<(Moment, Vec<String>)> {
+) -> Result<(Moment, Failures)> {
     let copier = Copier { context, machines, scope: Scope::All(destination) };
     // A hook may lock a database, so all slow work comes before it.
     if !sets_with_hooks(&context.objects()).is_empty() {

@@ -10,6 +10,7 @@ use stead_json::json;
 use stead_kinds::statefulset::options::Options;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus};
+use stead_planner::selection::uses_claim;
 use stead_store::Snapshot;
 
 use crate::context::Context;
@@ -25,6 +26,21 @@ struct HeldSet {
     set: Key,
     backup: Key,
     failure: Option<String>,
+}
+
+#[derive(Default)]
+pub struct Failures {
+    /// One for each set in which one of the two hooks has failed.
+    pub lines: Vec<String>,
+    /// The sets whose volumes may lack what the first hook would have written.
+    unprepared: Vec<Key>,
+}
+
+impl Failures {
+    pub fn has_unprepared(&self, objects: &Snapshot, claim: &Key) -> bool {
+        let sets = self.unprepared.iter().filter(|set| set.namespace == claim.namespace);
+        sets.filter_map(|set| objects.get(set)).any(|set| uses_claim(&set.value(), &claim.name))
+    }
 }
 
 impl HeldSet {
@@ -65,11 +81,16 @@ impl<'a> Hooks<'a> {
         hooks
     }
 
-    /// Runs the second hooks. Returns a line for each set in which one of the two has failed.
-    pub async fn end(mut self) -> Vec<String> {
+    /// Runs the second hooks.
+    pub async fn end(mut self) -> Failures {
+        let mut failures = Failures::default();
         let release = json!({"metadata": {"annotations": {HOOKS_ONLY: RELEASED}}});
         for held in &mut self.sets {
-            if held.status_in(self.context, &[Phase::Copying]).is_none() {
+            let status = held.status_in(self.context, &[Phase::Copying]);
+            if status.as_ref().is_none_or(|status| !status.left_out.is_empty()) {
+                failures.unprepared.push(held.set.clone());
+            }
+            if status.is_none() {
                 held.failure.get_or_insert_with(|| "its pods were resumed before the copy was complete".into());
             }
             if let Err(failure) = self.context.write(patch(&held.backup, "", release.clone())).await {
@@ -77,13 +98,12 @@ impl<'a> Hooks<'a> {
             }
         }
         self.wait(&[Phase::Resumed], "after-snapshot").await;
-        let mut lines = Vec::new();
         for HeldSet { set, failure, .. } in &self.sets {
             if let Some(why) = failure {
-                lines.push(format!("statefulset {}/{}: {why}", set.namespace, set.name));
+                failures.lines.push(format!("statefulset {}/{}: {why}", set.namespace, set.name));
             }
         }
-        lines
+        failures
     }
 
     async fn wait(&mut self, phases: &[Phase], hook: &str) {

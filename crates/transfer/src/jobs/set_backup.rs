@@ -15,6 +15,7 @@ use stead_kinds::stead::job::JobStatus;
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, ConfigurationEntry, LeftOut, SetBackup};
 use stead_kinds::stead::{Phase, Status};
 use stead_planner::application;
+use stead_planner::point::WITHOUT_HOOK;
 
 use super::expiry;
 use super::opening::{Opened, cluster_identity, open_for};
@@ -160,7 +161,7 @@ async fn announce_exclusions(subject: &Subject<'_>) -> Result<BTreeMap<String, E
     let mut all = BTreeMap::new();
     for claim in status.volumes.into_iter().map(|volume| volume.claim) {
         // An upload that was interrupted has named them before.
-        left_out.retain(|entry| entry.claim != claim);
+        left_out.retain(|entry| entry.claim != claim || entry.reason == WITHOUT_HOOK);
         let Some(object) = objects.find(CLAIM, &subject.object.key.namespace, &claim) else { continue };
         match Exclusions::of_claim(object) {
             Ok(excluded) if excluded.is_empty() => {}

@@ -2,11 +2,13 @@
 //!
 //! A member that is down must not keep the others from their backup. Its volume is copied as a power cut would leave
 //! it, and the status names the hook that it has missed. A hook that has run and failed must have succeeded in another
-//! member, because it may be what writes the data to the volume.
+//! member, because it may be what writes the data to the volume. For the same reason the backup promises nothing for the
+//! claims of the member in which it has failed.
 
 use stead_api::Object;
 use stead_kinds::statefulset::options::{Hook, Hooks};
-use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus};
+use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, LeftOut};
+use stead_planner::point::WITHOUT_HOOK;
 
 use crate::controllers::storage::volume::group_snapshot::MEMBERS_MAX;
 use crate::controllers::workloads::statefulset::set::Set;
@@ -41,6 +43,7 @@ pub fn run(
     let mut is_over = true;
     let mut failure = None;
     let mut missed = Vec::new();
+    let mut unwritten = Vec::new();
     for set in sets {
         let Some(hook) = moment.hook(&set.options.hooks) else { continue };
         let mut has_succeeded = false;
@@ -53,6 +56,7 @@ pub fn run(
                 {
                     if !lacked_container {
                         excused.get_or_insert(why);
+                        unwritten.extend(claims_of(pod));
                     }
                     missed.push(format!("{} could not run in pod {}, which was down", hook.name, pod.key.name));
                 }
@@ -72,7 +76,19 @@ pub fn run(
         return Ok(false);
     }
     status.missed_hooks.append(&mut missed);
+    for claim in unwritten.into_iter().filter(|_| moment == Moment::BeforeSnapshot) {
+        // A backup that only runs the hooks has no volumes.
+        if status.volumes.is_empty() || status.volume_of(&claim).is_some() {
+            status.left_out.push(LeftOut { claim, reason: WITHOUT_HOOK.into() });
+        }
+    }
     failure.map_or(Ok(true), Err)
+}
+
+fn claims_of(pod: &Object) -> Vec<String> {
+    let pod = pod.value();
+    let volumes = facts::list(&pod["spec"]["volumes"]).iter();
+    volumes.filter_map(|volume| Some(volume["persistentVolumeClaim"]["claimName"].as_str()?.to_owned())).collect()
 }
 
 /// The volumes of a replica without a pod on a node are at rest, and no node would answer for it.
