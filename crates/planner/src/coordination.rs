@@ -50,6 +50,12 @@ pub fn outline(object: &Value) -> Value {
         "metadata": {"name": meta["name"], "labels": meta["labels"], "annotations": state}})
 }
 
+/// The key of an outline. A tenant may have written it.
+pub fn key_of(namespace: &str, outline: &Value) -> Key {
+    let kind = if outline["kind"] == "ConfigMap" { CONFIG_MAP } else { ENDPOINTS };
+    Key::new(kind, namespace, outline["metadata"]["name"].as_str().unwrap_or_default())
+}
+
 /// Gives an object the state of another moment, or with `Value::Null` none.
 pub fn put_state(object: &mut Value, then: &Value) {
     if let Some(annotations) = object["metadata"]["annotations"].as_object_mut() {

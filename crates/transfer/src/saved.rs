@@ -6,9 +6,7 @@
 use stead_api::{Key, KindName, intern};
 use stead_control::configuration;
 use stead_control::facts::list;
-use stead_control::names::{
-    CLAIM, CONFIG_MAP, DIRECTORY_PROVISIONER, ENDPOINTS, NAMESPACE, SERVICE, SERVICE_ACCOUNT, STATEFUL_SET, VOLUME,
-};
+use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, NAMESPACE, SERVICE, SERVICE_ACCOUNT, STATEFUL_SET, VOLUME};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::stead::Phase;
@@ -130,8 +128,8 @@ impl Saved {
             add(SERVICE_ACCOUNT, account["metadata"]["name"].as_str().unwrap_or_default(), account.clone());
         }
         for object in &status.coordination {
-            let kind = if object["kind"] == "ConfigMap" { CONFIG_MAP } else { ENDPOINTS };
-            add(kind, object["metadata"]["name"].as_str().unwrap_or_default(), object.clone());
+            let key = coordination::key_of(namespace, object);
+            add(key.kind, &key.name, object.clone());
         }
         for (entry, data) in status.configuration.iter().zip(list(configuration)).filter(|(_, data)| data.is_object()) {
             let mut object = configuration::data_of(data);

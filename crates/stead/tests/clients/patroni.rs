@@ -121,10 +121,12 @@ fn it_has_a_leader_after_a_restore(cluster: &Cluster) {
         .ok();
     let optime = "kubectl get endpoints pg -o jsonpath={.metadata.annotations.optime}";
     cluster.eventually(&format!("[ $({optime}) -gt $(({before} + 2000000)) ]"));
-    cluster
-        .stead("restore sts/pg --yes")
-        .says("give endpoints/pg, in which the members coordinate, the state of that time");
+    let step = "give endpoints/pg, in which the members coordinate, the state of that time";
+    let said = cluster.stead("restore sts/pg --yes").says(step);
     cluster.eventually("kubectl exec pg-0 -- psql postgres://postgres:secret@pg -c 'insert into numbers values (0)'");
+    let undo = said.lines().find_map(|line| line.strip_prefix("To undo this:")).unwrap();
+    cluster.sh(&format!("{undo} --yes")).says(step);
+    cluster.eventually("kubectl exec pg-0 -- psql postgres://postgres:secret@pg -c 'delete from later' | grep 100000");
 }
 
 /// How many members follow, how many of them have all that was accepted, and the term. A copy being taken would count

@@ -69,6 +69,46 @@ fn the_undo_of_a_resumed_restore_leads_to_before_its_first_run() {
 }
 
 #[test]
+fn the_leader_goes_with_the_data_in_every_kind_of_restore() {
+    let cluster = &Cluster::up("leader-lock");
+    let mut set = workload("StatefulSet", "db", pod(json!([])));
+    set["spec"]["volumeClaimTemplates"] = json!([sets::claim("data")]);
+    cluster.kubectl("create namespace shop").ok();
+    cluster.apply(&set.to_string());
+    let lead = |name: &str, leader: &str| {
+        let annotations = json!({"leader": leader, "history": "x".repeat(200_000)});
+        let metadata = json!({"name": name, "namespace": "shop", "labels": set["spec"]["selector"]["matchLabels"], "annotations": annotations});
+        let lock = json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": metadata});
+        std::fs::write(cluster.dir.join("lock.json"), lock.to_string()).unwrap();
+        cluster.kubectl("apply --server-side --force-conflicts -f lock.json").ok();
+    };
+    let leader = || cluster.value("endpoints lock -n shop", "{.metadata.annotations.leader}");
+    write(cluster, "db-0", "morning");
+    lead("lock", "first");
+    cluster.stead("backup sts/db -n shop").ok();
+    let backup = cluster.value("setbackups -n shop", "{.items[0].metadata.name}");
+    lead("lock", "second");
+    let said = cluster.stead("restore sts/db -n shop --yes").ok();
+    assert_eq!(leader(), "first");
+    let undo = said.lines().find_map(|line| line.strip_prefix("To undo this:")).unwrap();
+    cluster.sh(&format!("{undo} --yes")).says("the state of that time");
+    assert_eq!(leader(), "second");
+
+    let restore = json!({"apiVersion": "stead.local/v1", "kind": "SetRestore",
+        "metadata": {"name": "db", "namespace": "shop"}, "spec": {"backup": backup}});
+    for kinds in ["sts,pvc", "setrestore,sts,pvc,endpoints"] {
+        cluster.kubectl(&format!("-n shop delete {kinds} --all")).ok();
+        cluster.apply(&restore.to_string());
+        has(cluster, "db-0", "morning");
+        assert_eq!(leader(), "first");
+    }
+
+    lead("other", "a");
+    lead("third", "b");
+    assert!(cluster.stead("backup sts/db -n shop").fails().contains("KiB of annotations"));
+}
+
+#[test]
 fn a_set_goes_back_in_time_and_forth_again() {
     let cluster = &Cluster::up("in-place");
     cluster.kubectl("create namespace shop").ok();

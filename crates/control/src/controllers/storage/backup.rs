@@ -203,9 +203,11 @@ fn advance(view: &View, backup: &Object, state: &mut SetBackup, plan: &mut Plan)
                 return (Phase::Pending, Some(why));
             }
             if facts::backup::made_for(backup).is_none() {
+                if let Err(why) = companions::record_coordination(view, backup, state) {
+                    return (Phase::Failed, Some(why));
+                }
                 configuration::take(view, backup, &mut state.status, plan);
                 companions::record(view, backup, state);
-                companions::record_coordination(view, backup, state);
             }
             return (Phase::Preparing, None);
         }

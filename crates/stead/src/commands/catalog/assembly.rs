@@ -271,6 +271,12 @@ impl<'a> Assembly<'a> {
         if let Some(saved) = &entry.saved {
             let of_users = addresses::saved_for(&saved.objects, &saved.manifest, &key_of(name));
             self.contents.manifest.addresses.extend(of_users);
+            // The other objects of an undo come from a backup, whose leader may be another.
+            for (key, object) in saved.objects.iter().filter(|_| point.form == Form::Undo) {
+                if stead_planner::coordination::has_state(key.kind, object) {
+                    overlay(&mut self.contents.objects, key, object);
+                }
+            }
         }
         let is_store = self.is_store();
         let Some(claim) = self.contents.objects.get_mut(&key_of(name)) else {

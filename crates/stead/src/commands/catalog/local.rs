@@ -19,7 +19,7 @@ use stead_kinds::stead::{Phase, Status};
 use stead_planner::claims::{KINDS, claims_in};
 use stead_planner::point::Point;
 use stead_planner::selection::{Objects, controller};
-use stead_planner::target;
+use stead_planner::{coordination, target};
 use stead_transfer::manifest::Manifest;
 use stead_transfer::protocol::SetRecord;
 use stead_transfer::saved::Saved;
@@ -29,6 +29,8 @@ use super::entry::{Entry, Holder};
 
 /// On the snapshots of an undo: the status of the claim's custom resource.
 pub const OWNER_STATUS: &str = "stead.local/owner-status";
+/// On the same: the Endpoints and ConfigMaps in which the members of the claim's set coordinated.
+pub const COORDINATION: &str = "stead.local/coordination";
 
 #[derive(Clone, Default)]
 pub struct Snapshots {
@@ -134,6 +136,14 @@ impl Catalog {
             point.claims.insert(claim.clone(), stead_planner::claims::Claim { created, ..live.clone() });
         } else if self.query.target.kind == target::CLAIM {
             point.claims = claims_in(&saved.objects);
+        }
+        let outlines = objects[key]["metadata"]["annotations"][COORDINATION].as_str().unwrap_or_default();
+        for object in serde_json::from_str::<Vec<Value>>(outlines).unwrap_or_default() {
+            let key = coordination::key_of(&key.namespace, &object);
+            // A tenant can write this annotation, and must not get more than such a state from it.
+            let mut outline = coordination::outline(&object);
+            outline["metadata"]["namespace"] = json!(&*key.namespace);
+            saved.objects.insert(key, outline);
         }
         let snapshot = snapshot_of(objects, key, None);
         let is_same = |one: &&mut Entry| {

@@ -18,11 +18,12 @@ use stead_planner::claims::{key_of, name_of, part_of};
 use stead_planner::selection::{self, Objects, fresh};
 use stead_planner::target::Target;
 
+use super::coordination::{self, Outdated};
 use super::directories::Directories;
 use super::in_place::{Filling, InPlace};
 use super::owner_status::{self, OwnerStatus};
 use super::part::Part;
-use super::{MANAGER, addresses, arguments, coordination, creation};
+use super::{MANAGER, addresses, arguments, creation};
 use crate::commands::backups;
 use crate::commands::catalog::assembly::Assembly;
 use crate::commands::catalog::entry::{Entry, Holder};
@@ -96,7 +97,7 @@ struct Work<'a> {
     in_place: InPlace<'a>,
     statuses: Vec<OwnerStatus>,
     /// The objects whose annotations have the state of members that are replaced.
-    outdated: BTreeSet<Key>,
+    outdated: Vec<Outdated>,
     missing: Vec<Key>,
     steps: Vec<String>,
     remarks: Vec<String>,
@@ -124,7 +125,7 @@ impl<'a> Work<'a> {
             in_place.undo = None;
         }
         let statuses = owner_status::find(client, &existing, &mut in_place.owner_statuses)?;
-        let outdated = coordination::outdated(client, &assembly, &emptied)?;
+        let outdated = coordination::find(client, &assembly, &emptied, &mut in_place.coordination)?;
         let mut work = Work {
             assembly,
             existing,
@@ -224,10 +225,7 @@ impl<'a> Work<'a> {
             self.steps.insert(0, format!("stop the pods of these claims, and {fate}"));
         }
         self.steps.extend(self.statuses.iter().map(|status| format!("give {} its status of that time", status.owner)));
-        for key in &self.outdated {
-            let state = if contents.objects.contains_key(key) { "the state of that time" } else { "no state" };
-            self.steps.push(format!("give {}/{}, in which the members coordinate, {state}", key.kind, key.name));
-        }
+        self.steps.extend(self.outdated.iter().map(Outdated::step));
         let others = self.missing.iter().filter(|key| key.kind != CLAIM || !plan.sources.contains_key(&name_of(key)));
         let others = Vec::from_iter(others.map(|key| Target::of(&contents.objects[key]).to_string()));
         if !others.is_empty() {
@@ -276,9 +274,8 @@ impl<'a> Work<'a> {
         for status in &self.statuses {
             status.write(client).context("the pods wait until this command is run again")?;
         }
-        for key in &self.outdated {
-            coordination::put_back(client, &self.assembly, key)
-                .context("the pods wait until this command is run again")?;
+        for object in &self.outdated {
+            object.put_back(client).context("the pods wait until this command is run again")?;
         }
         let created =
             part.create(contents, directories, namespace).inspect_err(|_| drop(directories.delete_leftovers()));

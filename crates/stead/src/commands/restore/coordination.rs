@@ -1,6 +1,6 @@
 //! Takes the state that the members of a set keep in the API back with their data.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use stead_api::Key;
@@ -13,30 +13,58 @@ use stead_planner::target::SET;
 use crate::commands::catalog::assembly::Assembly;
 use crate::commands::catalog::local;
 
-/// The objects with today's state of the sets whose members all go back. Members that stay go on with theirs.
-pub fn outdated(client: Client, assembly: &Assembly, emptied: &BTreeSet<String>) -> Result<BTreeSet<Key>> {
-    let Assembly { catalog, plan, claims, contents, .. } = assembly;
+/// An object with today's state of a set whose members all go back. Members that stay go on with theirs.
+pub struct Outdated {
+    pub key: Key,
+    /// The object at the time of the data, if the restore point has it.
+    saved: Option<Value>,
+}
+
+/// `of_claims` gets the objects whose state an undo of each claim has to put back.
+pub fn find(
+    client: Client,
+    assembly: &Assembly,
+    emptied: &BTreeSet<String>,
+    of_claims: &mut BTreeMap<String, Vec<Key>>,
+) -> Result<Vec<Outdated>> {
+    let Assembly { catalog, plan, contents, .. } = assembly;
     let namespace = &catalog.query.target.namespace;
     let live = local::read(client, namespace, &[&coordination::KINDS[..], &[STATEFUL_SET]].concat())?;
-    let restored = claims.iter().filter(|(name, _)| plan.sources.contains_key(*name));
-    let mut all = BTreeSet::new();
-    for application in BTreeSet::from_iter(restored.map(|(_, claim)| &claim.application)) {
-        let mut members = catalog.live.iter().filter(|(_, claim)| claim.application == *application && !claim.is_spare);
+    let mut all = Vec::new();
+    for (application, entries) in assembly.applications() {
+        let members = || catalog.live.iter().filter(|(_, claim)| claim.application == application && !claim.is_spare);
         let key = Key::new(STATEFUL_SET, namespace, &application.name);
         if application.kind == SET
-            && members.all(|(name, _)| plan.sources.contains_key(name) || emptied.contains(name))
+            && members().all(|(name, _)| plan.sources.contains_key(name) || emptied.contains(name))
             && let Some(set) = live.get(&key).or(contents.objects.get(&key))
         {
-            all.extend(coordination::of_set(&key, set, &live).into_iter().cloned());
+            let keys = Vec::from_iter(coordination::of_set(&key, set, &live).into_iter().cloned());
+            of_claims.extend(members().map(|(name, _)| (name.clone(), keys.clone())));
+            // The objects of the assembly may be of another point than its data.
+            let newest = entries.last().and_then(|entry| entry.saved.as_ref());
+            for key in keys {
+                all.push(Outdated { saved: newest.and_then(|saved| saved.objects.get(&key)).cloned(), key });
+            }
         }
     }
     Ok(all)
 }
 
-/// The pods have to be down.
-pub fn put_back(client: Client, assembly: &Assembly, key: &Key) -> Result<()> {
-    let Some(mut object) = client.object(key)? else { return Ok(()) };
-    coordination::put_state(&mut object, assembly.contents.objects.get(key).unwrap_or(&Value::Null));
-    client.replace(&format!("/api/v1/namespaces/{}/{}/{}", key.namespace, key.kind, key.name), &object)?;
-    Ok(())
+impl Outdated {
+    pub fn step(&self) -> String {
+        let state = match self.saved {
+            Some(_) => "the state of that time",
+            None => "no state: none was saved, so a member that lagged may take the lead",
+        };
+        format!("give {}/{}, in which the members coordinate, {state}", self.key.kind, self.key.name)
+    }
+
+    /// The pods have to be down.
+    pub fn put_back(&self, client: Client) -> Result<()> {
+        let key = &self.key;
+        let Some(mut object) = client.object(key)? else { return Ok(()) };
+        coordination::put_state(&mut object, self.saved.as_ref().unwrap_or(&Value::Null));
+        client.replace(&format!("/api/v1/namespaces/{}/{}/{}", key.namespace, key.kind, key.name), &object)?;
+        Ok(())
+    }
 }

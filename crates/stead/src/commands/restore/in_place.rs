@@ -23,7 +23,7 @@ use super::MANAGER;
 use super::claim_data::ClaimData;
 use super::refill::{Fetched, Receiver};
 use crate::commands::catalog::entry::Entry;
-use crate::commands::catalog::local::{self, OWNER_STATUS};
+use crate::commands::catalog::local::{self, COORDINATION, OWNER_STATUS};
 use crate::terminal::progress;
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
@@ -42,6 +42,8 @@ pub struct InPlace<'a> {
     pub command: Option<String>,
     /// What an undo has to put back into the status of each claim's custom resource.
     pub owner_statuses: BTreeMap<String, Value>,
+    /// For each claim, the objects in which the members of its set coordinate. An undo puts their state back.
+    pub coordination: BTreeMap<String, Vec<Key>>,
 }
 
 #[derive(Clone, Copy)]
@@ -90,8 +92,15 @@ impl<'a> InPlace<'a> {
         // After an interruption, the snapshots of the first run have the files from before it.
         let marks = claims.iter().filter_map(|(receiver, _)| mark_of(&receiver.volume));
         let undo = marks.filter(|name| !name.is_empty()).min().map_or_else(|| new_name.clone(), str::to_owned);
-        let work =
-            InPlace { client, claims, undo: Some(undo), new_name, command: None, owner_statuses: BTreeMap::new() };
+        let work = InPlace {
+            client,
+            claims,
+            undo: Some(undo),
+            new_name,
+            command: None,
+            owner_statuses: BTreeMap::new(),
+            coordination: BTreeMap::new(),
+        };
         for (key, pod) in work.pods()? {
             let has_owner = pod["metadata"]["ownerReferences"][0].is_object();
             ensure!(
@@ -218,6 +227,13 @@ impl<'a> InPlace<'a> {
                 "spec": {"source": {"persistentVolumeClaimName": &*claim.name}}});
             if let Some(status) = self.owner_statuses.get(&name_of(claim)) {
                 snapshot["metadata"]["annotations"][OWNER_STATUS] = json!(status.to_string());
+            }
+            let mut outlines = Vec::new();
+            for key in self.coordination.get(&name_of(claim)).into_iter().flatten() {
+                outlines.extend(self.client.object(key)?.as_ref().map(stead_planner::coordination::outline));
+            }
+            if !outlines.is_empty() {
+                snapshot["metadata"]["annotations"][COORDINATION] = json!(json!(outlines).to_string());
             }
             let users =
                 stopped.iter().filter(|(key, pod)| key.namespace == claim.namespace && uses_claim(pod, &claim.name));

@@ -2,7 +2,9 @@
 //!
 //! Guarantee: the status has nothing secret. `kubectl apply` keeps the data of a Secret in an annotation.
 
-use stead_api::Object;
+use std::collections::BTreeMap;
+
+use stead_api::{KindName, Object};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
@@ -15,6 +17,8 @@ use crate::plan::{Action, Plan, View};
 
 /// For all of them. The record of a retained backup has to fit into an annotation.
 const BYTES_MAX: usize = 64 << 10;
+/// Twice what the annotations of one object can have.
+const STATE_BYTES_MAX: usize = 512 << 10;
 
 pub fn record(view: &View, backup: &Object, state: &mut SetBackup) {
     let spec = state.status.set_spec();
@@ -39,7 +43,11 @@ pub fn record(view: &View, backup: &Object, state: &mut SetBackup) {
 }
 
 /// The state is read before the data, so that it names no position which the volumes lack.
-pub fn record_coordination(view: &View, backup: &Object, state: &mut SetBackup) {
+pub fn record_coordination(view: &View, backup: &Object, state: &mut SetBackup) -> Result<(), String> {
+    // One replica goes on with the state of the others.
+    if state.spec.ordinal.is_some() {
+        return Ok(());
+    }
     let sets = super::contents::sets_of(view, backup, state).unwrap_or_default();
     let kinds = coordination::KINDS.into_iter().filter(|kind| *kind != CONFIG_MAP || may_copy(backup, CONFIG_MAP));
     let mut all = Vec::new();
@@ -53,8 +61,44 @@ pub fn record_coordination(view: &View, backup: &Object, state: &mut SetBackup) 
         }
     }
     let bytes: usize = all.iter().map(|one| one.to_bytes().len()).sum();
-    if state.spec.ordinal.is_none() && bytes <= BYTES_MAX {
-        state.status.coordination = all;
+    if bytes > STATE_BYTES_MAX {
+        return Err(format!(
+            "the Endpoints and ConfigMaps in which the members coordinate have {} KiB of annotations, and a backup takes {}",
+            bytes >> 10,
+            STATE_BYTES_MAX >> 10
+        ));
+    }
+    state.status.coordination = all;
+    Ok(())
+}
+
+/// Gives the members of a set that is about to be created the state that belongs to their data.
+pub fn restore_coordination(view: &View, restore: &Object, backup: &SetBackup, set: &Value, plan: &mut Plan) {
+    if backup.spec.ordinal.is_some() && backup.status.set_spec()["replicas"] != 1 {
+        return;
+    }
+    let namespace = &*restore.key.namespace;
+    let may_write = |kind: KindName| kind != CONFIG_MAP || may_copy(restore, CONFIG_MAP);
+    let mut saved = BTreeMap::new();
+    for object in &backup.status.coordination {
+        saved.insert(coordination::key_of(namespace, object), coordination::outline(object));
+    }
+    for object in coordination::KINDS.into_iter().flat_map(|kind| view.list(kind, namespace)) {
+        let then = saved.remove(&object.key);
+        if may_write(object.key.kind)
+            && !object.meta.labels.is_empty()
+            && let mut value = object.value()
+            && coordination::is_of(set, object.key.kind, &value)
+        {
+            coordination::put_state(&mut value, &then.unwrap_or_default());
+            plan.update(object.key.kind, value);
+        }
+    }
+    for (key, mut value) in saved {
+        if may_write(key.kind) && coordination::is_of(set, key.kind, &value) {
+            value["metadata"]["namespace"] = json!(namespace);
+            plan.create(key.kind, value);
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! SetRestores: a new StatefulSet whose claims start as the snapshots of a backup.
 //!
-//! Guarantees: nothing that exists is changed, and no claim of the original is written to unless the spec says so.
+//! Guarantees: no claim of the original is written to unless the spec says so. Nothing that exists is changed, except
+//! for the state that the members of a deleted set have left (`companions.rs`).
 //! A set under a new name gets labels of its own, so that the Services of the original
 //! do not send clients to it. The set and its claims outlive the SetRestore. A restore that ends before its set exists
 //! deletes its claims. A copy is kept apart from its original before it has a pod (`apart.rs`).
@@ -263,6 +264,7 @@ fn create(view: &View, restore: &Object, asked: &RestoreSpec) -> Result<(Plan, V
     let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": metadata, "spec": spec});
     if is_in_old_place {
         addresses::reserve(view, restore, saved, &mut plan);
+        super::companions::restore_coordination(view, restore, &backup, &set, &mut plan);
     }
     plan.create(STATEFUL_SET, set);
     // A copy is no part of its original's release.
