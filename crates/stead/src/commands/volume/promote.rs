@@ -10,6 +10,7 @@ use stead_control::names::CLAIM;
 use stead_json::json;
 use stead_kinds::machine::FENCED;
 use stead_kinds::persistentvolume::replicas::{Promotion, RECORD, Replicas};
+use stead_planner::history::RESTORED;
 
 use crate::commands::catalog::notes;
 use crate::tell;
@@ -44,8 +45,16 @@ pub fn run(asked: &Promote) -> Result<()> {
     let version = &volume["metadata"]["resourceVersion"];
     let patch = json!({"metadata": {"resourceVersion": version, "annotations": {RECORD: next.text()}}});
     // Nobody knows since when this replica lacks writes, so each backup may have some that are now given up.
-    notes::add_to_claim(client, &Key::new(CLAIM, namespace, name), None, None)?;
-    client.patch(&path, &patch)?;
+    let key = Key::new(CLAIM, namespace, name);
+    let history = client.object(&key)?.unwrap_or_default()["metadata"]["annotations"][RESTORED].take();
+    notes::add_to_claim(client, &key, None, None)?;
+    if let Err(error) = client.patch(&path, &patch) {
+        // After any other failure the patch may have been applied.
+        if error.code().is_some_and(|code| code < 500) {
+            client.patch_object(&key, &json!({"metadata": {"annotations": {RESTORED: history}}}))?;
+        }
+        return Err(error.into());
+    }
     notes::spread(client, None)?;
     tell!("{namespace}/{name} goes on with the replica on {node}; `stead status` shows its state");
     Ok(())
