@@ -23,6 +23,7 @@ const SERVE_ORDER: &[&str] = &[
     "forward",
     "dashboard",
     "config",
+    "sandbox_room",
     "settings",
     "preflight",
     "down",

@@ -4,6 +4,7 @@
 //! A keeper process (`keeper.rs`) holds them, so the server may die at any moment here, too. The server and
 //! `stead ssh` enter all of them. Commands that only read or write files enter the user namespace.
 
+pub mod allocations;
 mod delegation;
 pub(crate) mod ids;
 pub(crate) mod keeper;

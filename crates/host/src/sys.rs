@@ -354,6 +354,32 @@ fn check(result: libc::c_int) -> io::Result<libc::c_int> {
     if result == -1 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
+/// Adds a seccomp filter to this thread, and returns the descriptor that gets the calls for which it asks that.
+pub fn add_notifying_filter(filter: &[libc::sock_filter]) -> io::Result<OwnedFd> {
+    let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_ptr().cast_mut() };
+    let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER;
+    // SAFETY: the kernel only reads the program, which outlives the call.
+    let fd = unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program) };
+    // SAFETY: the descriptor is new, so nothing else owns it.
+    Ok(unsafe { OwnedFd::from_raw_fd(check(fd as libc::c_int)?) })
+}
+
+pub fn next_filtered_call(listener: BorrowedFd<'_>) -> io::Result<libc::seccomp_notif> {
+    // SAFETY: the struct has only integers, and the kernel wants them zeroed.
+    let mut call: libc::seccomp_notif = unsafe { std::mem::zeroed() };
+    // SAFETY: the request writes one such struct.
+    check(unsafe { libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_RECV, &raw mut call) })?;
+    Ok(call)
+}
+
+/// Fails the call with an error number, or has the kernel carry it out.
+pub fn answer_filtered_call(listener: BorrowedFd<'_>, id: u64, error: Option<libc::c_int>) -> io::Result<()> {
+    let flags = if error.is_some() { 0 } else { libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32 };
+    let answer = libc::seccomp_notif_resp { id, val: 0, error: -error.unwrap_or(0), flags };
+    // SAFETY: the request reads one such struct.
+    check(unsafe { libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_SEND, &raw const answer) }).map(drop)
+}
+
 /// Binds a packet socket to the ARP packets of one interface.
 pub fn bind_to_arp(socket: BorrowedFd<'_>, interface: u32) -> io::Result<()> {
     let address = libc::sockaddr_ll {

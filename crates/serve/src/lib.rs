@@ -39,6 +39,7 @@ pub mod refusals;
 pub mod registry;
 mod remote_effects;
 pub mod run;
+pub mod sandbox_room;
 pub mod sandboxes;
 mod server;
 pub mod servers;

@@ -50,7 +50,8 @@ pub fn wants_nodes(options: &Options) -> bool {
 /// Moves the server of an ordinary user into its namespaces. It must still have a single thread.
 pub fn enter_if_rootless(options: &Options) -> Result<()> {
     if user::is_sandbox(&options.data_dir) {
-        return Ok(rootless::enter(&options.data_dir, Session::Leave)?);
+        rootless::enter(&options.data_dir, Session::Leave)?;
+        return crate::sandbox_room::Room::of(&options.data_dir)?.guard();
     }
     if !user::is_rootless_cluster(&options.data_dir) && (user::is_root() || !wants_nodes(options)) {
         return Ok(());

@@ -124,21 +124,6 @@ pub fn default_profile(capabilities: &[String]) -> Value {
     json!({"defaultAction": "SCMP_ACT_ALLOW", "architectures": ARCHITECTURES, "syscalls": rules})
 }
 
-/// One call could take all free space of a disk, before a sandbox can give way to its original. Programs fall back on
-/// writes when a file system lacks this call.
-pub fn refuse_large_allocations(profile: &mut Value) {
-    const BYTES_MAX: u64 = 64 << 20;
-    if profile.is_null() {
-        *profile = json!({"defaultAction": "SCMP_ACT_ALLOW", "architectures": ARCHITECTURES, "syscalls": []});
-    }
-    let is_long = json!({"index": 3, "value": BYTES_MAX, "op": "SCMP_CMP_GT"});
-    let rule =
-        json!({"names": ["fallocate"], "action": "SCMP_ACT_ERRNO", "errnoRet": libc::EOPNOTSUPP, "args": [is_long]});
-    if let Some(rules) = profile["syscalls"].as_array_mut() {
-        rules.push(rule);
-    }
-}
-
 fn bits(flags: u64) -> impl Iterator<Item = u64> {
     (0..32).map(|place| 1 << place).filter(move |bit| flags & bit != 0)
 }

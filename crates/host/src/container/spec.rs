@@ -446,9 +446,6 @@ pub fn oci(spec: &ContainerSpec, context: &Context, seccomp_profile: Option<Valu
             _ => {}
         }
     }
-    if crate::rootless::sealed::is_inside() {
-        seccomp::refuse_large_allocations(&mut config["linux"]["seccomp"]);
-    }
     config
 }
 

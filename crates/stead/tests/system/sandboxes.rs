@@ -81,7 +81,8 @@ fn is_refused(cluster: &Cluster, object: Value, why: &str) {
 fn nothing_gets_out_and_nothing_stays() {
     let cluster = &sets::cluster("sandbox", 2);
     // That of BusyBox falls back on writes.
-    images::load(cluster, &images::busybox_with("box:1", &["fallocate"]));
+    let with_fallocate = images::busybox_with("box:1", &["fallocate"]);
+    images::load(cluster, &with_fallocate);
     let mut set = sets::manifest(cluster, "db", &[]);
     set["spec"]["replicas"] = json!(1);
     sets::roll_out(cluster, &set);
@@ -105,9 +106,6 @@ fn nothing_gets_out_and_nothing_stays() {
     cluster
         .sh(&format!("{COPY} exec db-0 -- sh -c 'touch /log/copy; cat /proc/1/oom_score_adj' && ! ls log/copy"))
         .says("1000");
-    let allocate = |size: &str| cluster.sh(&format!("{COPY} exec db-0 -- /usr/bin/fallocate -l {size} /data/large"));
-    allocate("1M").ok();
-    assert!(allocate("100M").fails().contains("not supported"));
     assert!(cluster.sh(&format!("{COPY} run root --image box:1 --privileged")).fails().contains("is privileged"));
     let spec =
         json!({"hostPath": {"path": cluster.dir}, "capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"]});
@@ -140,10 +138,15 @@ fn nothing_gets_out_and_nothing_stays() {
     cluster.sh("mkdir mnt-laptop && mount -t tmpfs -o size=100m disk mnt-laptop").ok();
     let from = "stead sandbox create copy sts/db --from local:$PWD/repository --credentials keys --data-dir mnt-laptop";
     cluster.sh(from).says("image box:1 is missing");
-    let image = images::archive(&cluster.dir, &images::busybox("box:1"));
+    let image = images::archive(&cluster.dir, &with_fallocate);
     cluster.sh(&format!("stead image load {} --data-dir mnt-laptop/sandbox/copy", image.display())).ok();
     cluster.eventually(&format!("{COPY} exec db-0 -- grep morning /data/rows"));
     assert_eq!(cluster.sh(&format!("{COPY} {identity}")).ok(), cluster.kubectl(identity).ok());
+    let allocate = "for n in 1 2 3 4 5; do /usr/bin/fallocate -l 45M /data/large-$n & done; wait";
+    cluster.sh(&format!("{COPY} exec db-0 -- sh -c '{allocate}' 2>&1 | grep -c 'No space left'")).says("4");
+    cluster
+        .sh(&format!("[ $(stat -f -c %a mnt-laptop) -gt 3840 ] && {COPY} exec db-0 -- sh -c 'rm /data/large-*'"))
+        .ok();
     cluster.sh("fallocate -l 86M mnt-laptop/film").ok();
     cluster.eventually("stead sandbox list --data-dir mnt-laptop 2>&1 | grep 'it gave way'");
     assert!(cluster.sh(from).fails().contains("no room"));

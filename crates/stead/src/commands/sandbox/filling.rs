@@ -12,10 +12,11 @@ use stead_kinds::pod::resource_list::{self, ResourceField};
 use stead_planner::claims::{Claims, pod_spec};
 use stead_planner::selection::{Objects, controller, is_built_in, reason_to_leave_out};
 use stead_serve::config::{self, Config};
+use stead_serve::sandbox_room::Room;
 use stead_transfer::layout::Layout;
 
 use super::operator::Operators;
-use super::warden::{Room, Sandbox};
+use super::warden::Sandbox;
 use super::{data, objects, removal};
 use crate::commands::catalog::Catalog;
 use crate::commands::catalog::assembly::Assembly;

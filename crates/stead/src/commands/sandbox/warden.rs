@@ -18,22 +18,21 @@ use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 use stead_client::Client;
 use stead_control::facts::backup::SANDBOX_DELETED;
-use stead_host::disk_pressure::require_without_pressure;
 use stead_host::rootless::sealed;
 use stead_io::files::{make_dirs, write_private};
 use stead_io::user::SANDBOX;
-use stead_node::{EvictionHard, Resource};
 use stead_planner::target::Target;
 use stead_serve::config::Config;
+use stead_serve::sandbox_room::Room;
 
 use super::removal;
 use crate::commands::lifecycle;
 
 pub const COMMAND: &str = "keep-sandbox";
-/// A pod would have to write several gigabytes a second to use the margin up between two looks.
+/// With these, pods would have to write 20 GB a second to use the margin up between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// A sandbox goes this long before the cluster's own thresholds, or with a twentieth of a small disk.
-const MARGIN_BYTES: u64 = 256 << 20;
+const NEAR_LIMIT_BYTES: u64 = 1 << 30;
+const NEAR_LIMIT_LOOK_EVERY: Duration = Duration::from_millis(10);
 /// What the creator tells the warden.
 const STARTED: &str = "started";
 const KEEP: &str = "keep";
@@ -154,35 +153,6 @@ impl Drop for Sandbox {
     }
 }
 
-/// What the machine can spare.
-pub struct Room<'a> {
-    sandbox: &'a Path,
-    thresholds: EvictionHard,
-}
-
-impl Room<'_> {
-    pub fn of(sandbox: &Path) -> Result<Room<'_>> {
-        let own = Config::read(sealed::parent_of(sandbox))?.map(|config| config.eviction_hard);
-        Ok(Room { sandbox, thresholds: own.unwrap_or_default().or(EvictionHard::of_real_machine()) })
-    }
-
-    pub fn require(&self, disk_bytes: u64, memory_bytes: u64) -> Result<()> {
-        let disk = rustix::fs::statvfs(self.sandbox)?;
-        let needed = disk_bytes.saturating_add(MARGIN_BYTES.min(disk.f_blocks * disk.f_frsize / 20));
-        require_without_pressure(self.sandbox, sealed::parent_of(self.sandbox), &self.thresholds, needed, 0)?;
-        let reserve = self.thresholds.amount(Resource::Memory, sealed::memory("MemTotal")?) + MARGIN_BYTES;
-        let spare =
-            sealed::memory("MemAvailable")?.checked_sub(reserve).context("no room: the machine is short of memory")?;
-        ensure!(
-            memory_bytes <= spare,
-            "no room: the pods request {} MiB of memory, and the machine can spare {}",
-            memory_bytes >> 20,
-            spare >> 20
-        );
-        Ok(())
-    }
-}
-
 /// Prints a line when it has begun, and another with the reason for the end.
 pub fn main(arguments: &[String]) -> Result<()> {
     let sandbox = Path::new(arguments.first().context("name a directory")?);
@@ -209,10 +179,11 @@ fn watch(sandbox: &Path, is_kept: &mut bool) -> Result<()> {
     let room = Room::of(sandbox)?;
     let mut has_server = false;
     while !sandbox.join(removal::STOP).exists() {
-        match words.recv_timeout(LOOK_EVERY) {
+        let pause = if room.require_disk(NEAR_LIMIT_BYTES).is_ok() { LOOK_EVERY } else { NEAR_LIMIT_LOOK_EVERY };
+        match words.recv_timeout(pause) {
             Ok(word) if word == STARTED => has_server = true,
             Ok(word) => *is_kept = word == KEEP,
-            Err(RecvTimeoutError::Disconnected) if *is_kept => std::thread::sleep(LOOK_EVERY),
+            Err(RecvTimeoutError::Disconnected) if *is_kept => std::thread::sleep(pause),
             Err(RecvTimeoutError::Disconnected) => break,
             Err(RecvTimeoutError::Timeout) => {}
         }
