@@ -1,6 +1,7 @@
 //! The process of one task. Its memory, its threads and its panics stay out of the server, and it can be stopped at any
 //! moment. One that is stuck in the kernel outlives its task, and until it ends, its repository gets no other.
 
+use std::collections::BTreeSet;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
@@ -20,6 +21,8 @@ use crate::{Access, Backup, Task};
 /// The binary's first argument.
 pub const COMMAND: &str = "repository-task";
 const KILL_WAIT: Duration = Duration::from_secs(1);
+/// How long a task may wait for the disk of a volume. The sync of a file system shows no progress.
+const DISK_STALL_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Serialize, Deserialize)]
 struct Answer<T> {
@@ -44,6 +47,8 @@ impl Run for Access {
         let context = || format!("repository {}", self.url);
         let storage = part_of(&self.location);
         stall::require(&storage).with_context(context)?;
+        let disk = disk_of(task);
+        disk.as_deref().map_or(Ok(()), stall::require)?;
         let (near, far) = UnixStream::pair()?;
         let channel = Channel::new(near)?;
         let mut worker = Command::new("/proc/self/exe")
@@ -52,16 +57,34 @@ impl Run for Access {
             .stdin(OwnedFd::from(far))
             .stdout(Stdio::null())
             .spawn()?;
-        let answer = channel.call::<Answer<T>>(&(self, task), watcher);
+        let mut process = stall::Process::new(worker.id(), DISK_STALL_MAX);
+        let mut hanging_disk = None;
+        let answer = channel.call::<Answer<T>>(&(self, task), &mut |progress| {
+            hanging_disk = disk.as_deref().filter(|_| process.has_stalled());
+            hanging_disk.map_or_else(|| watcher(progress), |disk| Err(stall::error(disk).into()))
+        });
         let _ = worker.kill();
         let _ = if answer.as_ref().is_ok_and(|answer| answer.is_stuck) {
             stall::within(&storage, KILL_WAIT, move || worker.wait())
+        } else if let Some(disk) = hanging_disk {
+            stall::within(disk, KILL_WAIT, move || worker.wait())
         } else {
             // It may be waiting for the disk of a volume, which says nothing about the repository.
             stall::within(&format!("process {}", worker.id()), STALL_MAX, move || worker.wait())
         };
         answer.and_then(|answer| Ok(answer.outcome?)).with_context(context)
     }
+}
+
+/// The disk that a task reads volumes from or writes them to, as a part for [`stall`].
+fn disk_of(task: &Task) -> Option<String> {
+    let members = match task {
+        Task::Save { members, .. } | Task::Restore { members, .. } => members,
+        Task::Extract { member, .. } => std::slice::from_ref(member),
+        _ => return None,
+    };
+    let places = BTreeSet::from_iter(members.iter().filter_map(|member| member.path.parent()?.to_str()));
+    Some(format!("the disk of {}", Vec::from_iter(places).join(" or ")))
 }
 
 /// Its standard input is a [`Channel`].

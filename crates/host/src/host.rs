@@ -25,6 +25,7 @@ use crate::record::{self, Paths, TrackedContainer, check_name, remove_all};
 use crate::{machine, mount, sys};
 
 pub mod copy_pause;
+mod deadlines;
 mod directories;
 pub mod disk_usage;
 mod gate;
@@ -170,7 +171,16 @@ impl Host {
 
     /// Carries out the action and reports the outcome. Blocks; may be called from several threads at once.
     pub fn perform(&self, action: Action) -> Observation {
-        let result = match &action {
+        let result = self.with_deadline(&action, || self.carry_out(&action));
+        result.unwrap_or_else(|fault| Observation::Failed {
+            action: Box::new(action),
+            failure: Failure { reason: fault.reason, message: fault.message },
+            at: Timestamp::now(),
+        })
+    }
+
+    fn carry_out(&self, action: &Action) -> Result<Observation, Fault> {
+        match action {
             Action::FindImage { image } => self.find_image(image),
             Action::PullImage { image, credentials } => self.pull_image(image, credentials.as_ref()),
             Action::RemoveImage { image } => self.remove_image(image),
@@ -213,12 +223,7 @@ impl Host {
             Action::Copies(task) => self.perform_copy_task(task),
             Action::CopyDirectory { from, to, is_unused } => self.copy_directory(from, to, *is_unused),
             Action::FindDirectory { path } => self.find_directory(path),
-        };
-        result.unwrap_or_else(|fault| Observation::Failed {
-            action: Box::new(action),
-            failure: Failure { reason: fault.reason, message: fault.message },
-            at: Timestamp::now(),
-        })
+        }
     }
 
     /// All sandboxes, containers and images, for an agent that starts.

@@ -105,13 +105,15 @@ pub fn sizes(data_dir: &Path) -> Sizes {
 pub fn note_owner(data_dir: &Path) -> Result<()> {
     let owner = data_dir.canonicalize()?;
     for disk in all(data_dir) {
-        let note = |known: Record| {
+        let owner = owner.clone();
+        let note = move |disk: &NamedDisk| {
+            let known = disk.record()?;
             if known.owner == owner {
                 return Ok(());
             }
-            record::write_durably(&disk.link().join(RECORD), &Record { owner: owner.clone(), ..known })
+            record::write_durably(&disk.link().join(RECORD), &Record { owner, ..known })
         };
-        if let Err(error) = disk.record().and_then(note) {
+        if let Err(error) = disk.with_deadline(note) {
             tracing::warn!("{error}");
         }
     }
@@ -160,6 +162,12 @@ impl NamedDisk {
     /// Fails if the disk is unknown, not mounted, or that of another data directory.
     pub fn require(&self) -> Result<()> {
         self.record().map(drop)
+    }
+
+    /// For work on all disks, which one that hangs must not hold up.
+    fn with_deadline(self, work: impl FnOnce(&NamedDisk) -> Result<()> + Send + 'static) -> Result<()> {
+        let part = self.link().to_string_lossy().into_owned();
+        stead_io::stall::within(&part, crate::volumes_disk::STALL_MAX, move || work(&self))?
     }
 
     fn record(&self) -> Result<Record> {

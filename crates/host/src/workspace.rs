@@ -14,6 +14,7 @@ use stead_kinds::persistentvolume::disks;
 
 use crate::host::warn;
 use crate::record::{names_in, remove_all};
+use crate::volumes_disk::ask;
 
 const PREFIX: &str = ".stead-work-";
 
@@ -143,10 +144,15 @@ pub fn new_uuid() -> io::Result<String> {
 
 /// Makes the copies that a crash has cut short part of the next sweep. Only for a start, before any new copy begins.
 pub fn abandon_partial_copies(data_dir: &Path) {
-    for directory in all_volumes_directories(data_dir) {
-        for name in names_in(&directory).into_iter().flatten().filter(|name| is_partial_copy(name)) {
-            // Should this fail, the next attempt at the copy removes it.
-            let _ = new_uuid().and_then(|id| fs::rename(directory.join(name), directory.join(format!("{PREFIX}{id}"))));
+    for directory in
+        node_names(data_dir).iter().flat_map(|node| on_responding_disks(&volumes_directory(data_dir, node)))
+    {
+        let names = ask(&directory, |directory| names_in(directory).ok()).unwrap_or_default();
+        for name in names.into_iter().filter(|name| is_partial_copy(name)) {
+            // Should this fail or hang, the next attempt at the copy removes it.
+            ask(&directory, move |directory| {
+                fs::rename(directory.join(name), directory.join(format!("{PREFIX}{}", new_uuid().ok()?))).ok()
+            });
         }
     }
 }

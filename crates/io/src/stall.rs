@@ -1,22 +1,23 @@
 //! Deadlines for work that may hang in the kernel, as on a frozen file system or a mount whose server is off.
 //!
 //! Progress is processor time, so long work needs no longer deadline: a thread has stalled when it has slept for the
-//! whole limit without using one tick of 10 ms. The retries of a hard NFS mount take far less than that.
+//! whole limit without using one tick of 10 ms, and so have the programs that it has started. The retries of a hard NFS
+//! mount take far less than that.
 //!
 //! Nothing can interrupt such a thread. Its part counts as stuck until it returns, and further work for that part fails
 //! at once. So threads do not pile up, no work overtakes work that was given up, and work resumes when the part does.
 
-use std::fs::File;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
 use std::io::{Error, ErrorKind, Result};
 use std::os::unix::fs::FileExt;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::thread::Builder;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Polls are counted in place of time, so a process that was stopped does not blame its disks.
 const POLLS: u32 = 10;
-const OWN_STAT: &str = "/proc/thread-self/stat";
 
 static STUCK: Mutex<Vec<Weak<str>>> = Mutex::new(Vec::new());
 
@@ -54,7 +55,7 @@ pub fn require(part: &str) -> Result<()> {
 pub fn within<T: Send + 'static>(part: &str, limit: Duration, work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
     #[derive(Default)]
     struct Shared {
-        stat: OnceLock<Option<File>>,
+        thread: OnceLock<Option<Thread>>,
         stuck: OnceLock<Stuck>,
     }
     require(part)?;
@@ -63,10 +64,10 @@ pub fn within<T: Send + 'static>(part: &str, limit: Duration, work: impl FnOnce(
     let (running, ended) = sync_channel(0);
     let thread = Builder::new().name("may-stall".into()).spawn(move || {
         let _running = running;
-        of_thread.stat.get_or_init(|| File::open(OWN_STAT).ok());
+        of_thread.thread.get_or_init(|| Thread::current().ok());
         work()
     })?;
-    if stalls(&ended, limit, || ticks_asleep(shared.stat.get()?.as_ref()?)) {
+    if stalls(&ended, limit, || shared.thread.get()?.as_ref()?.ticks_asleep()) {
         shared.stuck.get_or_init(|| Stuck::new(part));
         return Err(error(part));
     }
@@ -80,15 +81,65 @@ pub fn watch<T, K: Send>(
     work: impl FnOnce() -> T,
     give_up: impl FnOnce() -> K + Send,
 ) -> Result<Option<T>> {
-    let stat = File::open(OWN_STAT)?;
+    let thread = Thread::current()?;
     std::thread::scope(|scope| {
         let (running, ended) = sync_channel(0);
-        let watchdog = move || stalls(&ended, limit, || ticks_asleep(&stat)).then(give_up);
+        let watchdog = move || stalls(&ended, limit, || thread.ticks_asleep()).then(give_up);
         let watchdog = Builder::new().name("stall-watchdog".into()).spawn_scoped(scope, watchdog)?;
         let outcome = work();
         drop(running);
         Ok(matches!(watchdog.join(), Ok(None)).then_some(outcome))
     })
+}
+
+/// Runs work on this thread to its end. If it stalls, another thread calls `tell`.
+pub fn report<T>(limit: Duration, work: impl FnOnce() -> T, tell: impl FnOnce() + Send) -> T {
+    let Ok(thread) = Thread::current() else { return work() };
+    std::thread::scope(|scope| {
+        let (_running, ended) = sync_channel(0);
+        let watchdog = move || stalls(&ended, limit, || thread.ticks_asleep()).then(tell);
+        // The work has to be done, also without a watchdog.
+        let _ = Builder::new().name("stall-watchdog".into()).spawn_scoped(scope, watchdog);
+        work()
+    })
+}
+
+/// Finds out whether a thread of another process hangs on a disk, whatever its other threads do.
+pub struct Process {
+    id: u32,
+    limit: Duration,
+    last_poll: Instant,
+    /// By the id of each thread that was in an uninterruptible sleep.
+    blocked: BTreeMap<String, Blocked>,
+}
+
+struct Blocked {
+    ticks: u64,
+    polls: u32,
+}
+
+impl Process {
+    pub fn new(id: u32, limit: Duration) -> Process {
+        Process { id, limit, last_poll: Instant::now(), blocked: BTreeMap::new() }
+    }
+
+    /// Has to be asked regularly.
+    pub fn has_stalled(&mut self) -> bool {
+        if self.last_poll.elapsed() < self.limit / POLLS {
+            return false;
+        }
+        self.last_poll = Instant::now();
+        let before = std::mem::take(&mut self.blocked);
+        for task in fs::read_dir(format!("/proc/{}/task", self.id)).into_iter().flatten().flatten() {
+            let text = fs::read_to_string(task.path().join("stat")).unwrap_or_default();
+            if let Some(Stat { state: "D", ticks }) = Stat::parse(&text) {
+                let id = task.file_name().to_string_lossy().into_owned();
+                let polls = before.get(&id).filter(|known| known.ticks == ticks).map_or(0, |known| known.polls + 1);
+                self.blocked.insert(id, Blocked { ticks, polls });
+            }
+        }
+        self.blocked.values().any(|thread| thread.polls >= POLLS)
+    }
 }
 
 /// Waits until a thread has stalled, or has dropped its end of the channel.
@@ -106,21 +157,56 @@ fn stalls(ended: &Receiver<()>, limit: Duration, ticks_asleep: impl Fn() -> Opti
     false
 }
 
-/// The processor time of a thread, unless it runs or waits for a processor. See proc_pid_stat(5).
-fn ticks_asleep(stat: &File) -> Option<u64> {
+/// The files in `/proc` through which one thread watches another.
+struct Thread {
+    stat: File,
+    /// A kernel may lack this one.
+    children: Option<File>,
+}
+
+impl Thread {
+    fn current() -> Result<Thread> {
+        Ok(Thread {
+            stat: File::open("/proc/thread-self/stat")?,
+            children: File::open("/proc/thread-self/children").ok(),
+        })
+    }
+
+    /// Its processor time with that of its children, unless one of them runs or waits for a processor.
+    fn ticks_asleep(&self) -> Option<u64> {
+        let mut texts = vec![read_start(&self.stat)?];
+        for child in self.children.as_ref().and_then(read_start).unwrap_or_default().split_whitespace() {
+            texts.extend(fs::read_to_string(format!("/proc/{child}/stat")));
+        }
+        texts.iter().map(|text| Stat::parse(text).filter(|stat| stat.state != "R").map(|stat| stat.ticks)).sum()
+    }
+}
+
+fn read_start(file: &File) -> Option<String> {
     let mut buffer = [0; 512];
-    let length = stat.read_at(&mut buffer, 0).ok()?;
-    let text = String::from_utf8_lossy(&buffer[..length]);
-    let mut fields = text.rsplit_once(") ")?.1.split(' ');
-    let state = fields.next()?;
-    let user: u64 = fields.nth(10)?.parse().ok()?;
-    let system: u64 = fields.next()?.parse().ok()?;
-    (state != "R").then_some(user + system)
+    let length = file.read_at(&mut buffer, 0).ok()?;
+    Some(String::from_utf8_lossy(&buffer[..length]).into_owned())
+}
+
+/// See proc_pid_stat(5).
+struct Stat<'a> {
+    state: &'a str,
+    ticks: u64,
+}
+
+impl Stat<'_> {
+    fn parse(text: &str) -> Option<Stat<'_>> {
+        let mut fields = text.rsplit_once(") ")?.1.split(' ');
+        let state = fields.next()?;
+        let user: u64 = fields.nth(10)?.parse().ok()?;
+        let system: u64 = fields.next()?.parse().ok()?;
+        Some(Stat { state, ticks: user + system })
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
+    use std::process::Command;
 
     use super::*;
 
@@ -152,5 +238,22 @@ mod tests {
         };
         assert_eq!(watch(LIMIT, work, || (Stuck::new("disk c"), thaw.send(()))).unwrap(), None);
         assert!(require("disk c").is_ok());
+    }
+
+    #[test]
+    fn a_program_is_reported_only_without_progress() {
+        let (thaw, frozen) = sync_channel(0);
+        assert_eq!(report(LIMIT, || frozen.recv().unwrap(), || thaw.send(7).unwrap()), 7);
+        let busy = || Command::new("bash").args(["-c", "while [ $SECONDS -lt 2 ]; do :; done"]).status().unwrap();
+        assert!(report(LIMIT, busy, || panic!("it is at work")).success());
+    }
+
+    #[test]
+    fn a_process_that_only_sleeps_has_not_stalled() {
+        let mut sleeper = Command::new("sleep").arg("0.3").spawn().unwrap();
+        let mut process = Process::new(sleeper.id(), LIMIT * 2);
+        while sleeper.try_wait().unwrap().is_none() {
+            assert!(!process.has_stalled());
+        }
     }
 }

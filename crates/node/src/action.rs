@@ -4,8 +4,8 @@
 //! Guarantees: plain data, no handles. Actions are idempotent: the machine answers a repeated one again but acts only
 //! once. So a restarted agent reads the state of the machine ([`World`]) and plans again. Every action gives exactly
 //! one observation; [`Observation::Failed`] contains the failed action. Only [`Observation::Exited`],
-//! [`Observation::PullProgress`], [`Observation::Warning`], [`Observation::Formatted`], [`Observation::Csi`] and
-//! [`Observation::Devices`] come without an action.
+//! [`Observation::PullProgress`], [`Observation::Warning`], [`Observation::Formatted`], [`Observation::Stalled`],
+//! [`Observation::Csi`] and [`Observation::Devices`] answer no action.
 //! Assumes: the agent has resolved names, commands, environment, mounts and users (`$(VAR)` to values, claims to
 //! directories, named ports to numbers). Only what needs the files of the image (user names, entrypoint) is left to the
 //! host.
@@ -252,6 +252,11 @@ pub enum Observation {
     DirectoryCopied {
         path: PathBuf,
         copied: CopiedDirectory,
+    },
+    /// An action has waited long without progress. Nothing can interrupt it, so its answer is still to come.
+    Stalled {
+        action: Box<Action>,
+        message: String,
     },
     Failed {
         action: Box<Action>,

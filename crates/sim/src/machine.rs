@@ -190,6 +190,7 @@ pub fn show_observation(observation: &Observation) -> String {
         Observation::ImageRemoved { .. }
         | Observation::PullProgress { .. }
         | Observation::Formatted { .. }
+        | Observation::Stalled { .. }
         | Observation::Warning { .. }
         | Observation::DirectoryDeleted { .. }
         | Observation::DirectoryCopied { .. }

@@ -97,12 +97,13 @@ pub const ALL: &[Group] = &[
     ),
     group(
         "disks and backups",
-        "system::adversity:: system::data_ system::set_volumes:: system::volume system::named_disks:: system::restores:: \
+        "system::adversity:: system::data_ system::set_volumes:: system::volume system::named_disks:: system::hangs:: system::restores:: \
          system::cluster_hooks:: system::drills:: system::repositor system::reboot::",
         &[
             File("/dev/loop-control"),
             Package("e2fsprogs", "mkfs.ext4"),
             Package("xfsprogs", "mkfs.xfs"),
+            Package("bindfs", "bindfs"),
             Package("btrfs-progs", "mkfs.btrfs"),
             Package("systemd", "systemd-analyze"),
             program("restic"),

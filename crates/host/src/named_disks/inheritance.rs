@@ -22,22 +22,14 @@ pub const ORPHAN_INFIX: &str = ".old-";
 /// Gives the first of a machine's nodes what other nodes have left on its disks.
 pub fn take_over(data_dir: &Path, nodes: &[String]) -> Result<()> {
     let Some(heir) = nodes.first() else { return Ok(()) };
-    let earlier = workspace::node_names(data_dir);
-    for disk in super::usable(data_dir) {
-        for node in record::names_in(&disk.link())? {
-            if nodes.contains(&node) || earlier.contains(&node) {
-                continue;
-            }
-            for name in record::names_in(&disk.volumes_of(&node))?.iter().filter(|name| *name != identity::DIRECTORY) {
-                if disk.volumes_of(heir).join(name).exists() {
-                    disk.set_aside(name, &node, heir)?;
-                } else {
-                    disk.pass_on(name, &node, heir)?;
-                }
-            }
-        }
+    let own = [nodes, &workspace::node_names(data_dir)].concat();
+    let mut outcome = Ok(());
+    for disk in super::responding(data_dir) {
+        let own = own.clone();
+        let heir = heir.clone();
+        outcome = outcome.and(disk.with_deadline(move |disk| disk.take_over(&own, &heir)));
     }
-    Ok(())
+    outcome
 }
 
 /// What a restore has found of a volume on its disk.
@@ -116,6 +108,19 @@ pub fn give_up(data_dir: &Path, node: &str, name: &str) -> Result<()> {
 }
 
 impl NamedDisk {
+    fn take_over(&self, own_nodes: &[String], heir: &str) -> Result<()> {
+        for node in record::names_in(&self.link())?.iter().filter(|node| !own_nodes.contains(node)) {
+            for name in record::names_in(&self.volumes_of(node))?.iter().filter(|name| *name != identity::DIRECTORY) {
+                if self.volumes_of(heir).join(name).exists() {
+                    self.set_aside(name, node, heir)?;
+                } else {
+                    self.pass_on(name, node, heir)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn holders_of(&self, name: &str) -> Result<Vec<String>> {
         let mut nodes = record::names_in(&self.link())?;
         nodes.retain(|node| self.volumes_of(node).join(name).exists());

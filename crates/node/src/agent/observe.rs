@@ -72,8 +72,29 @@ impl NodeAgent {
             }
             Observation::DirectoryDeleted { path } => self.directory_deleted(&path),
             Observation::DirectoryCopied { path, copied } => self.directory_copied(now, &path, &copied),
+            Observation::Stalled { action, message } => self.stalled(now, &action, message),
             Observation::Failed { action, failure, at: _ } => self.failed(now, *action, failure),
         }
+    }
+
+    /// Records the Event of the action's failure. The action stays under way, so no other overtakes it.
+    fn stalled(&mut self, now: Timestamp, action: &Action, message: String) {
+        let (pod, reason) = match action {
+            Action::EnsureSandbox(spec) => (&spec.pod.uid, "FailedCreatePodSandBox"),
+            Action::EnsureVolumes { pod, .. } => (pod, "FailedMount"),
+            Action::EnsureContainer(spec) => (&spec.container.pod, "Failed"),
+            Action::StopSandbox { pod } | Action::RemovePod { pod } => (pod, "FailedKillPod"),
+            Action::CopyDirectory { to: path, .. } => {
+                let Some(key) = self.volume_at(path) else { return };
+                return self.record_copy(now, &key, &Event::warning("ProvisioningFailed", message));
+            }
+            Action::DeleteDirectory { path, .. } => {
+                let Some(key) = self.volume_at(path) else { return };
+                return self.record_failed_deletion(now, &key, message);
+            }
+            _ => return,
+        };
+        self.record_pod_event(pod, &Event::warning(reason, message), now);
     }
 
     fn with_pod(&mut self, uid: &str, change: impl FnOnce(&mut PodState)) {

@@ -95,7 +95,7 @@ impl NodeAgent {
     }
 
     /// Records an Event about the claim or the VolumeSnapshot, where users look for it.
-    fn record_copy(&mut self, now: Timestamp, owner: &Key, event: &Event) {
+    pub(crate) fn record_copy(&mut self, now: Timestamp, owner: &Key, event: &Event) {
         let Some(object) = self.snapshot.as_ref().and_then(|snapshot| snapshot.get(owner)) else { return };
         let (kind, field) = match owner.kind {
             SNAPSHOTS => ("VolumeSnapshot", "volumeSnapshotRef"),

@@ -199,7 +199,7 @@ impl NodeAgent {
     }
 
     /// The volume that is being reclaimed and has this directory.
-    pub(super) fn volume_at(&self, path: &Path) -> Option<Key> {
+    pub(crate) fn volume_at(&self, path: &Path) -> Option<Key> {
         let snapshot = self.snapshot.as_ref()?;
         let mut busy =
             self.reclaim.steps.iter().filter(|(_, step)| step.is_busy).filter_map(|(key, _)| snapshot.get(key));
@@ -218,11 +218,15 @@ impl NodeAgent {
     pub(crate) fn directory_not_deleted(&mut self, now: Timestamp, path: &Path, failure: Failure) {
         let Some(key) = self.volume_at(path) else { return };
         self.reclaim.failed(now, &key);
-        let uid = self.snapshot.as_ref().and_then(|s| s.get(&key)).map(|o| o.meta.uid.clone()).unwrap_or_default();
+        self.record_failed_deletion(now, &key, failure.message);
+    }
+
+    pub(crate) fn record_failed_deletion(&mut self, now: Timestamp, key: &Key, message: String) {
+        let uid = self.snapshot.as_ref().and_then(|s| s.get(key)).map(|o| o.meta.uid.clone()).unwrap_or_default();
         let name = key.name.to_string();
         let object_ref =
             InvolvedObject { kind: "PersistentVolume", namespace: String::new(), name, uid, field_path: None };
-        self.record_event(object_ref, &Event::warning("VolumeFailedDelete", failure.message), now);
+        self.record_event(object_ref, &Event::warning("VolumeFailedDelete", message), now);
     }
 }
 

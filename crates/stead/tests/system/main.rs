@@ -42,6 +42,7 @@ mod firewalls;
 mod forms;
 mod garbage;
 mod gateway;
+mod hangs;
 mod health;
 mod hook;
 mod hostport;

@@ -25,7 +25,7 @@ fn add_disk(cluster: &Cluster, machine: &str, size: &str) {
 }
 
 /// A volume that outlives its machine is used only if its pod has no other that has to come from the backup.
-fn database_with_one_claim(cluster: &Cluster) -> Value {
+pub fn database_with_one_claim(cluster: &Cluster) -> Value {
     let mut set = database(cluster);
     set["spec"]["volumeClaimTemplates"].as_array_mut().unwrap().pop();
     set
@@ -55,7 +55,7 @@ fn has_generation(cluster: &Cluster, generation: u64) {
     cluster.eventually(&format!(r#"kubectl get pv -o yaml | grep 'data-db-0","generation":{generation},.*"Open"'"#));
 }
 
-struct Frozen<'a>(&'a Cluster);
+pub struct Frozen<'a>(pub &'a Cluster);
 
 impl Drop for Frozen<'_> {
     fn drop(&mut self) {

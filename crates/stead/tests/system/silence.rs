@@ -76,7 +76,7 @@ impl Drop for Disks<'_> {
 }
 
 #[track_caller]
-fn within(cluster: &Cluster, seconds: u64, rule: &str, condition: &str) {
+pub fn within(cluster: &Cluster, seconds: u64, rule: &str, condition: &str) {
     let wait = format!("until {condition}; do sleep 3; done >/dev/null 2>&1");
     let status = cluster.shell_within(&seconds.to_string(), &wait).status().unwrap();
     assert!(status.success(), "{rule}: {}", cluster.sh(condition));

@@ -277,9 +277,10 @@ impl<'a> Mover<'a> {
         Ok(())
     }
 
-    /// The node deletes what is left on a disk that is not mounted now.
+    /// The node deletes what is left on a disk that is not mounted now, or hangs.
     fn delete_staging(&mut self, state: &Move, staging: &Path) -> Result<()> {
-        for volumes in host(self.server, &state.to)?.volumes_directories() {
+        let places = stead_host::workspace::on_responding_disks(&host(self.server, &state.to)?.volumes_directory());
+        for volumes in places.iter().filter(|volumes| volumes.is_dir()) {
             self.delete_directory(&volumes.join(name_of(staging)))?;
         }
         Ok(())

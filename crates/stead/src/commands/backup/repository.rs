@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::Path;
 use std::time::Duration;
 
@@ -45,6 +45,12 @@ pub fn during<T>(what: &str, work: impl FnOnce(Watcher) -> Result<T>) -> Result<
             shown.set(progress.done, progress.total);
             Ok(())
         })
+    })
+    .inspect_err(|error| {
+        // The command may have files to remove from that disk before it can tell its error.
+        if let Some(stall) = error.downcast_ref::<io::Error>().filter(|cause| cause.kind() == io::ErrorKind::TimedOut) {
+            complain!("stead: {stall}");
+        }
     })
 }
 
