@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use stead_control::names::VOLUME;
 use stead_control::stored_backup::SOURCE_PREFIX;
 use stead_kinds::persistentvolume::directory::{COPY_FROM_REPOSITORY, COPY_OF};
+use stead_kinds::stead::drill::DrillPhase;
 use stead_planner::point::Point;
 use stead_transfer::job::{Record, Task};
 use stead_transfer::jobs::set_backup::member;
@@ -18,12 +19,37 @@ use super::{Checked, Sabotage, World};
 
 #[derive(Default)]
 pub struct Repository {
-    /// It answers no server, and gives no error.
-    pub hangs: bool,
+    pub hang: Option<Hang>,
+    pub set_backups: usize,
+    pub cluster_backups: usize,
+    pub checks: usize,
+    pub prunings: usize,
+    /// In a sandbox, and again when the result is noted.
+    pub passed_drills: usize,
     /// The members of each backup by its id, also of those without a record.
     parts: BTreeMap<String, BTreeMap<String, Data>>,
     pub committed: BTreeMap<String, Committed>,
     pub restores: stead_planner::history::Notes,
+}
+
+/// The work that gets no answer, and no error.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Hang {
+    AllTasks,
+    Checks,
+    Prunings,
+    Drills,
+}
+
+impl Repository {
+    pub fn hangs_in(&self, task: &Task) -> bool {
+        matches!(
+            (self.hang, task),
+            (Some(Hang::AllTasks), _)
+                | (Some(Hang::Checks), Task::Check { .. })
+                | (Some(Hang::Prunings), Task::Prune { .. })
+        )
+    }
 }
 
 pub struct Committed {
@@ -66,7 +92,17 @@ impl World {
 
     pub(super) fn in_repository(&mut self, access: &Access, task: &Task) -> Result<Answer> {
         self.reach_bucket()?;
-        let Repository { parts, committed, restores, .. } = &mut self.repository;
+        let Repository {
+            parts,
+            committed,
+            restores,
+            set_backups,
+            cluster_backups,
+            checks,
+            prunings,
+            passed_drills,
+            ..
+        } = &mut self.repository;
         match task {
             Task::Open { .. } => {
                 let mut backups: Vec<Backup> = committed.values().map(|one| one.backup.clone()).collect();
@@ -95,6 +131,7 @@ impl World {
                 if self.sabotage == Some(Sabotage::ForgetClaims) {
                     new.backup.claims.clear();
                 }
+                *(if new.point.scope.is_cluster() { cluster_backups } else { set_backups }) += 1;
                 committed.insert(backup.id.clone(), new);
                 self.outcome.backups += 1;
                 Ok(Answer::Count(1))
@@ -104,6 +141,7 @@ impl World {
                 record.map(Answer::SetRecord).ok_or_else(|| FailureKind::Damaged.because("it has no such record"))
             }
             Task::NoteDrill { backup, result, was_checked } => {
+                *passed_drills += usize::from(*result == DrillPhase::Passed);
                 if let Some(one) = committed.get_mut(backup) {
                     one.backup.drill = Some(*result);
                     one.backup.was_checked = *was_checked;
@@ -115,10 +153,12 @@ impl World {
                 Ok(Answer::Done)
             }
             Task::Prune { forgotten } => {
+                *prunings += 1;
                 committed.retain(|id, _| !forgotten.contains(id));
                 Ok(Answer::Done)
             }
             Task::Check { .. } => {
+                *checks += 1;
                 let damaged = committed.values().filter(|one| one.is_corrupt).map(|one| one.backup.clone()).collect();
                 Ok(Answer::Checked(Report { damaged, unreadable: Vec::new() }))
             }

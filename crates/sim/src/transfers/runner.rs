@@ -175,7 +175,7 @@ impl World {
                     world.obey(index, session, receive, waited)
                 })
             }
-            Call::Repository(..) if self.repository.hangs => Poll::Pending,
+            Call::Repository(_, task) if self.repository.hangs_in(task) => Poll::Pending,
             Call::Repository(access, task) => Poll::Ready(self.in_repository(access, task)),
             Call::Write(_) => unreachable!("writes are not queued"),
         }

@@ -215,6 +215,7 @@ impl World {
                 }
                 return Poll::Ready(Ok(Answer::Count(order.snapshots.len() as u64)));
             }
+            Order::Drill(_) if self.repository.hang == Some(super::repository::Hang::Drills) => return Poll::Pending,
             Order::Drill(order) => {
                 // No set is ready within a second. Half of the others do not fit into a sandbox.
                 let mut drilled = Drilled::untried("the model says so".into());
@@ -223,6 +224,7 @@ impl World {
                 } else {
                     self.rng.percent(50).then_some(DrillPhase::Passed)
                 };
+                self.repository.passed_drills += usize::from(drilled.report.result == Some(DrillPhase::Passed));
                 return Poll::Ready(Ok(Answer::Drilled(drilled)));
             }
             _ => unreachable!("only commands give other orders"),

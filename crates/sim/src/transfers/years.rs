@@ -1,45 +1,91 @@
 //! Silence means that all is well: work that has stopped is reported (Reported), and once a fault ends, the work
 //! resumes and its problem ends without a person (Resumed).
 //!
-//! A set and the cluster have schedules. One fault follows another, each with a calm after it. Months pass while the
+//! Backups of a set and of the cluster, drills, checks and prunings have schedules.
+//! One fault follows another, each with a calm after it. Months pass while the
 //! cluster is switched off. The checks compare the findings of `stead status` with what arrives in the repository.
-
-use std::collections::BTreeSet;
 
 use jiff::SignedDuration;
 use stead_api::{KindName, Object};
 use stead_control::names::{REPOSITORY, SET_BACKUP};
 use stead_diagnosis::{Cluster, Greeting, Listener, Observer, Refusal, Reply};
 use stead_json::json;
+use stead_kinds::stead::set_backup::BackupStatus;
 
 use super::events::BACKUPS;
+use super::repository::Hang;
 use super::{Checked, MACHINES, Sabotage, TURNS, World};
 
 const FAULTS: usize = 5;
-/// Both schedules are due each minute. This allows for a missed turn and for the shortest grace.
-const REPORTED_WITHIN_SECONDS: u64 = 200;
+const DRILL_TIMEOUT_SECONDS: u64 = 120;
 /// This is longer than any timeout that a job or a controller waits for.
 const RESUMED_WITHIN_SECONDS: u64 = 4000;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
-    HungRepository,
+    Hang(Hang),
     SilentMachine,
     /// The clock is ahead for a while, and is then corrected.
     ClockAhead,
     SwitchedOff,
 }
 
-/// A schedule, as the repository sees it.
+const ALL_FAULTS: [Fault; 7] = [
+    Fault::Hang(Hang::AllTasks),
+    Fault::Hang(Hang::Checks),
+    Fault::Hang(Hang::Prunings),
+    Fault::Hang(Hang::Drills),
+    Fault::SilentMachine,
+    Fault::ClockAhead,
+    Fault::SwitchedOff,
+];
+
+#[derive(Clone, Copy, Debug)]
+enum Duty {
+    SetBackups,
+    Drills,
+    ClusterBackups,
+    Checks,
+    Prunings,
+}
+
+impl Duty {
+    /// The kind of the object that has its schedule.
+    fn kind(self) -> KindName {
+        if matches!(self, Duty::SetBackups | Duty::Drills) { SET_BACKUP } else { REPOSITORY }
+    }
+
+    /// Its period, the shortest grace, and 20 seconds for the work.
+    fn reported_within_seconds(self) -> u64 {
+        match self {
+            Duty::SetBackups | Duty::ClusterBackups => 200,
+            Duty::Checks | Duty::Prunings => 260,
+            Duty::Drills => 200 + DRILL_TIMEOUT_SECONDS,
+        }
+    }
+
+    /// How often it has succeeded, as the repository sees it.
+    fn successes(self, world: &World) -> usize {
+        let repository = &world.repository;
+        match self {
+            Duty::SetBackups => repository.set_backups,
+            Duty::Drills => repository.passed_drills,
+            Duty::ClusterBackups => repository.cluster_backups,
+            Duty::Checks => repository.checks,
+            Duty::Prunings => repository.prunings,
+        }
+    }
+}
+
 struct Arrivals {
-    kind: KindName,
-    seen: BTreeSet<String>,
+    duty: Duty,
+    count: usize,
     silent_seconds: u64,
 }
 
 struct Run {
     world: World,
-    schedules: [Arrivals; 2],
+    schedules: [Arrivals; 5],
 }
 
 /// Runs one seed, and returns how many days have passed in it.
@@ -49,14 +95,15 @@ struct Run {
 pub fn run(seed: u64, sabotage: Option<Sabotage>, is_loud: bool) -> Result<u64, String> {
     let mut world = World::new(seed, sabotage, is_loud)?;
     world.create_workload();
-    let spec = json!({"statefulSet": "db", "repository": "main", "schedule": "* * * * *", "keep": 2});
+    let spec = json!({"statefulSet": "db", "repository": "main", "schedule": "* * * * *", "keep": 2,
+        "drill": {"timeoutSeconds": DRILL_TIMEOUT_SECONDS}});
     assert!(world.create(BACKUPS, "SetBackup", "often", spec));
-    let schedules = [SET_BACKUP, REPOSITORY].map(|kind| Arrivals { kind, seen: BTreeSet::new(), silent_seconds: 0 });
+    let duties = [Duty::SetBackups, Duty::Drills, Duty::ClusterBackups, Duty::Checks, Duty::Prunings];
+    let schedules = duties.map(|duty| Arrivals { duty, count: 0, silent_seconds: 0 });
     let mut run = Run { world, schedules };
     run.calm().map_err(|violation| format!("seed {seed}: {violation}"))?;
     for _ in 0..FAULTS {
-        let all = [Fault::HungRepository, Fault::SilentMachine, Fault::ClockAhead, Fault::SwitchedOff];
-        let fault = all[run.world.rng.below(all.len() as u64) as usize];
+        let fault = ALL_FAULTS[run.world.rng.below(ALL_FAULTS.len() as u64) as usize];
         run.world.say(|| format!("{fault:?}"));
         run.suffer(fault)
             .and_then(|()| run.calm())
@@ -69,13 +116,13 @@ impl Run {
     fn suffer(&mut self, fault: Fault) -> Checked {
         let lead = self.world.rng.below(60);
         self.pass(lead)?;
-        let seconds = self.world.rng.below(400);
+        let seconds = self.world.rng.below(500);
         let leap = SignedDuration::from_hours(1 + self.world.rng.below(2 * 365 * 24).cast_signed());
         match fault {
-            Fault::HungRepository => {
-                self.world.repository.hangs = true;
+            Fault::Hang(hang) => {
+                self.world.repository.hang = Some(hang);
                 self.pass(seconds)?;
-                self.world.repository.hangs = false;
+                self.world.repository.hang = None;
             }
             Fault::SilentMachine => {
                 let index = self.world.rng.below(MACHINES as u64) as usize;
@@ -118,34 +165,29 @@ impl Run {
             for _ in 0..TURNS {
                 self.world.advance()?;
             }
-            for schedule in &mut self.schedules {
-                schedule.silent_seconds += 1;
-                for (id, one) in &self.world.repository.committed {
-                    if one.point.scope.is_cluster() == (schedule.kind == REPOSITORY) && schedule.seen.insert(id.clone())
-                    {
-                        schedule.silent_seconds = 0;
-                    }
-                }
-                if schedule.silent_seconds > REPORTED_WITHIN_SECONDS && findings(&self.world, schedule.kind).is_empty()
-                {
-                    return Err(format!("Reported: {} has made no backup, and has no finding", schedule.kind));
+            for Arrivals { duty, count, silent_seconds } in &mut self.schedules {
+                let now = duty.successes(&self.world);
+                *silent_seconds = if now > *count { 0 } else { *silent_seconds + 1 };
+                *count = now;
+                if *silent_seconds > duty.reported_within_seconds() && findings(&self.world, duty.kind()).is_empty() {
+                    return Err(format!("Reported: {duty:?} have stopped, and there is no finding"));
                 }
             }
         }
         Ok(())
     }
 
-    /// Lasts until each schedule has made two more backups, since the first may have been under way.
+    /// Lasts until each duty has succeeded twice more, since the first may have been under way.
     fn calm(&mut self) -> Checked {
-        let before = self.schedules.each_ref().map(|schedule| schedule.seen.len());
+        let before = self.schedules.each_ref().map(|schedule| schedule.count);
         let mut open = Vec::new();
         for _ in 0..RESUMED_WITHIN_SECONDS / 10 {
             self.pass(10)?;
             open.clear();
             for (schedule, before) in self.schedules.iter().zip(before) {
-                open.extend(findings(&self.world, schedule.kind));
-                if schedule.seen.len() < before + 2 {
-                    open.push(format!("{} makes no backups", schedule.kind));
+                open.extend(findings(&self.world, schedule.duty.kind()));
+                if schedule.count < before + 2 {
+                    open.push(format!("{:?} do not succeed", schedule.duty));
                 }
             }
             if open.is_empty() {
@@ -163,7 +205,12 @@ fn findings(world: &World, kind: KindName) -> Vec<String> {
     if world.sabotage == Some(Sabotage::OnlyErrors) {
         all.retain(|finding| !finding.what.starts_with("is overdue"));
     }
-    all.iter().map(|finding| format!("{} {}", finding.name, finding.what)).collect()
+    let mut lines = Vec::from_iter(all.iter().map(|finding| format!("{} {}", finding.name, finding.what)));
+    // `stead status` takes this problem from the schedule itself.
+    if kind == SET_BACKUP {
+        lines.extend(objects.list(kind, "").filter_map(|backup| BackupStatus::of(backup).drill_error));
+    }
+    lines
 }
 
 struct Administrator;
