@@ -222,15 +222,23 @@ fn a_slow_crash_is_named_while_the_next_run_lasts() {
 
 #[test]
 fn a_backup_of_velero_that_counts_on_snapshots_is_empty() {
-    let spec = stead_json::json!({"claimRef": {"namespace": "shop", "name": "x"}});
+    let spec = stead_json::json!({"claimRef": {"namespace": "shop", "name": "x", "uid": "own"}});
     let volume = stead_kinds::persistentvolume::directory::volume_of_existing("/x".as_ref(), "x", spec).to_string();
     let backup = |spec: &str| format!("{{spec: {{{spec}}}, status: {{phase: Completed}}}}");
     let found = |spec: &str| findings(&[(VOLUME, &volume), (velero::BACKUP, &backup(spec))]);
     for spec in ["", "includedNamespaces: ['*']", "includedNamespaces: [shop], snapshotVolumes: true"] {
-        assert!(found(spec).starts_with("Backup has no data of its claims"), "{spec}");
+        assert!(found(spec).starts_with("Backup has no data of claims such as shop/x"), "{spec}");
     }
     for spec in ["defaultVolumesToFsBackup: true", "snapshotVolumes: false", "excludedNamespaces: [shop]"] {
         assert_eq!(found(spec), "", "{spec}");
+    }
+    for (claim, is_found) in [("own", false), ("other", true)] {
+        let owner =
+            format!("{{apiVersion: velero.io/v1, kind: Backup, name: x, uid: {}, controller: true}}", velero::BACKUP);
+        let files = format!("metadata: {{labels: {{velero.io/pvc-uid: {claim}}}, ownerReferences: [{owner}]}}");
+        let said =
+            findings(&[(VOLUME, &volume), (velero::BACKUP, &backup("")), ("podvolumebackups.velero.io", &files)]);
+        assert_eq!(said.contains("has no data"), is_found, "{said}");
     }
     let later = "{metadata: {name: later, creationTimestamp: THEN}, spec: {defaultVolumesToFsBackup: true}, status: {phase: Completed}}";
     assert_eq!(findings(&[(VOLUME, &volume), (velero::BACKUP, &backup("")), (velero::BACKUP, later)]), "");

@@ -1,5 +1,7 @@
 //! Velero takes snapshots only of volumes with `spec.csi`. It passes over directories, and calls that Completed.
 
+use std::collections::BTreeSet;
+
 use stead_api::{KindName, Object};
 use stead_control::facts::list;
 use stead_control::is_directory;
@@ -10,6 +12,7 @@ use crate::{Advice, Cluster, advice, text};
 
 pub const BACKUP: KindName = "backups.velero.io";
 const FILE_BACKUP: KindName = "podvolumebackups.velero.io";
+const CLAIM_UID: &str = "velero.io/pvc-uid";
 const SCHEDULE: &str = "velero.io/schedule-name";
 
 pub fn backup(cluster: &Cluster, backup: &Object, value: &Value) -> Option<Advice> {
@@ -19,17 +22,20 @@ pub fn backup(cluster: &Cluster, backup: &Object, value: &Value) -> Option<Advic
         return None;
     }
     // Pods can also ask for the backup of their files one by one.
-    if cluster.snapshot.owned(&backup.meta.uid).any(|owned| owned.key.kind == FILE_BACKUP) {
-        return None;
-    }
-    let is_missed = |volume: &Object| {
-        is_directory(volume)
-            && volume.meta.creation_timestamp <= backup.meta.creation_timestamp
-            && volume.value()["spec"]["claimRef"]["namespace"].as_str().is_some_and(|name| includes(spec, name))
-    };
-    cluster.snapshot.list(VOLUME, "").find(|volume| is_missed(volume))?;
+    let file_backups = cluster.snapshot.owned(&backup.meta.uid).filter(|owned| owned.key.kind == FILE_BACKUP);
+    let copied = BTreeSet::from_iter(file_backups.filter_map(|one| one.meta.label(CLAIM_UID)));
+    let mut volumes = cluster.snapshot.list(VOLUME, "");
+    let claim = volumes.find_map(|volume| {
+        if !is_directory(volume) || volume.meta.creation_timestamp > backup.meta.creation_timestamp {
+            return None;
+        }
+        let claim = volume.value()["spec"]["claimRef"].take();
+        let namespace = claim["namespace"].as_str()?;
+        let is_missed = includes(spec, namespace) && !copied.contains(text(&claim["uid"]));
+        is_missed.then(|| format!("{namespace}/{}", text(&claim["name"])))
+    })?;
     advice!(
-        "has no data of its claims, because Velero takes snapshots only of CSI volumes",
+        "has no data of claims such as {claim}, because Velero takes snapshots only of CSI volumes",
         "back up with `velero backup create --default-volumes-to-fs-backup` and Velero's node agent, or use `stead protect`"
     )
 }
