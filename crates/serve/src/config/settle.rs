@@ -108,6 +108,12 @@ pub fn check_flags(options: &Options, kept: Option<Config>) -> Result<()> {
     Ok(())
 }
 
+/// Whether a new cluster could not have this range on this machine.
+pub fn is_taken(range: Cidr) -> Result<bool> {
+    let (_, taken) = in_use(Some(&Neighbours::of_machine()?));
+    Ok(taken.iter().any(|other| other.overlaps(range)))
+}
+
 /// The machine's ranges with their interfaces, and all ranges that a new cluster avoids.
 fn in_use(neighbours: Option<&Neighbours>) -> (Vec<Use>, Vec<Cidr>) {
     let uses = stead_host::network::uses().unwrap_or_default();

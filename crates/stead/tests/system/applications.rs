@@ -221,6 +221,9 @@ fn an_operators_deployment_comes_back_on_an_empty_machine() {
     cluster.sh(&format!("{} --yes", said.lines().find_map(|line| line.strip_prefix("To undo this:")).unwrap())).ok();
     assert_eq!(cluster.value("wiki w -n shop", "{.status.leader}"), "b");
 
+    let beside = format!("stead recover --dry-run --from {url} --credentials safe.env --data-dir beside");
+    cluster.sh(&beside).says("no pod gets its old address");
+
     // The new cluster has the usual port, so it gets a network of its own.
     cluster.stead("delete").ok();
     let site = crate::site::Site::without_cluster("application-site");
@@ -229,7 +232,7 @@ fn an_operators_deployment_comes_back_on_an_empty_machine() {
         "on server stead recover --yes --from {url} --credentials {}/safe.env --data-dir data",
         cluster.dir.display()
     );
-    new.sh(&recover).says("All steps are taken");
+    assert!(!new.sh(&recover).says("All steps are taken").contains("no pod gets its old address"));
     has(new, "deploy/wiki", "first");
     assert_eq!(new.value("service kubernetes", "{.spec.clusterIP}"), format!("10.{}.0.1", cluster.network));
     new.kubectl("-n shop get secret/password setbackup/wiki-w-offsite backuprepository/offsite").ok();

@@ -15,6 +15,7 @@ use stead_kinds::stead::repository::RepositorySpec;
 use stead_recovery::findings::Here;
 use stead_recovery::plan::Wishes;
 use stead_serve::config::Config;
+use stead_transfer::layout::Layout;
 
 use super::Look;
 use crate::commands::backup::repository::ask_to_reopen;
@@ -93,9 +94,26 @@ pub fn rebuild(asked: &Recover, catalog: &Catalog) -> Result<()> {
     Ok(fs::remove_file(dir.join(UNFINISHED))?)
 }
 
+/// `record` has the files of the backup of the cluster, if there is one.
+pub fn remark_on_addresses(dir: &Path, catalog: &Catalog, record: &Path) -> Option<String> {
+    let range = match Config::read(record).ok().flatten() {
+        Some(config) => config.pod_cidr,
+        None => layout_of(catalog)?.settings.get("podCidr")?.as_str()?.parse().ok()?,
+    };
+    // An interrupted run has taken the range itself.
+    let is_taken = Config::read(dir).ok()?.is_none() && stead_serve::config::is_taken(range).ok()?;
+    is_taken.then(|| {
+        format!("no pod gets its old address, because {range} is in use on this machine, perhaps by another cluster")
+    })
+}
+
+fn layout_of(catalog: &Catalog) -> Option<&Layout> {
+    catalog.entries.iter().find_map(|entry| entry.saved.as_ref()?.manifest.layout.as_ref())
+}
+
 /// Members find each other only under their old addresses and names, so the new cluster gets the lost one's ranges.
 fn start_like_lost(dir: &Path, catalog: &Catalog) -> Result<()> {
-    let layout = catalog.entries.iter().find_map(|entry| entry.saved.as_ref()?.manifest.layout.as_ref());
+    let layout = layout_of(catalog);
     let mut flags = Vec::new();
     for (setting, flag) in
         [("podCidr", "--pod-cidr"), ("serviceCidr", "--service-cidr"), ("dnsIp", "--dns-ip"), ("domain", "--domain")]
