@@ -151,7 +151,6 @@ fn picture(asked: &flags::Status) -> Result<Picture> {
     }
     if let Ok(terminal) = rustix::termios::tcgetwinsize(std::io::stdout())
         && !asked.details
-        && own.node.is_none()
     {
         return summary::picture(client, &own, usize::from(terminal.ws_col).clamp(80, 120));
     }

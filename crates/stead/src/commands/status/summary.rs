@@ -23,6 +23,9 @@ const HEADERS: [&str; 8] = ["NAMESPACE", "NAME", "READY", "FULL", "IF DELETED", 
 
 pub(super) fn picture(client: Client, own: &Status, width: usize) -> Result<Picture> {
     let mut problems = Vec::from_iter(own.all_problems().iter().map(|problem| problem.line()));
+    if let Some(node) = &own.node {
+        return Ok(of_joined_machine(node, own, &problems, width));
+    }
     problems.extend(why::sentences(&client.findings()?));
     problems.dedup();
     // Without etcd a server can still show what it saw last.
@@ -30,11 +33,7 @@ pub(super) fn picture(client: Client, own: &Status, width: usize) -> Result<Pict
     let objects = workloads(client)?;
     let pods =
         Vec::from_iter(objects.values().filter(|one| one["kind"] == "Pod" && one["status"]["phase"] != "Succeeded"));
-    let verdict = match problems.len() {
-        0 => "No problem is found".into(),
-        1 => "1 problem needs attention".into(),
-        count => format!("{count} problems need attention"),
-    };
+    let verdict = verdict(&problems);
     let mut lines = vec![format!(
         "{verdict}. Ready: {} nodes, {} pods. Up {}.",
         ready(list(&nodes["items"])),
@@ -72,6 +71,29 @@ pub(super) fn picture(client: Client, own: &Status, width: usize) -> Result<Pict
     lines.extend([String::new(), "`stead status --details` shows each pod, backup and machine.".into()]);
     let lines = Vec::from_iter(lines.iter().map(|line| line.replace(char::is_control, " ")));
     Ok(Picture { text: lines.join("\n"), problems: problems.len() })
+}
+
+fn verdict(problems: &[String]) -> String {
+    match problems.len() {
+        0 => "No problem is found".into(),
+        1 => "1 problem needs attention".into(),
+        count => format!("{count} problems need attention"),
+    }
+}
+
+/// Such a machine knows only its own problems.
+fn of_joined_machine(node: &str, own: &Status, problems: &[String], width: usize) -> Picture {
+    let mut lines =
+        vec![format!("{} on this machine, which has joined as node {node}. Up {}.", verdict(problems), own.uptime)];
+    if !problems.is_empty() {
+        lines.extend([String::new(), "PROBLEMS".into()]);
+        lines.extend(problems.iter().flat_map(|problem| wrapped(&problem.replace(char::is_control, " "), width)));
+    }
+    lines.extend([
+        String::new(),
+        "`stead status` on a server shows the applications, and `--details` more of this machine.".into(),
+    ]);
+    Picture { text: lines.join("\n"), problems: problems.len() }
 }
 
 fn workloads(client: Client) -> Result<Objects> {
