@@ -51,6 +51,7 @@ pub enum Doubt {
     Misdated,
     Partial,
     FailedHook,
+    Suspect,
     OfEarlierClaim,
 }
 
@@ -64,6 +65,7 @@ impl fmt::Display for Doubt {
             Doubt::Undone => "which has data that a restore has since replaced",
             Doubt::Misdated => "whose date is in the future",
             Doubt::Partial => "which has only a part of the claim",
+            Doubt::Suspect => "whose drill has failed, perhaps only because it had no sandbox",
             Doubt::FailedHook => "whose hook before-snapshot has failed",
             Doubt::OfEarlierClaim => "which has the data from before a claim was made anew",
         })
@@ -228,7 +230,7 @@ impl<'a> Plan<'a> {
         for member in group {
             if let Some(point) = chosen.filter(|point| member.is_in(point)) {
                 let doubt = flaws(point).worst().or(match point.held[member.name] {
-                    Extent::Whole => None,
+                    Extent::Whole => point.is_suspect.then_some(Doubt::Suspect),
                     Extent::Partial => Some(Doubt::Partial),
                     Extent::WithoutHook => Some(Doubt::FailedHook),
                 });

@@ -46,6 +46,8 @@ pub struct Point {
     pub drill: Option<DrillPhase>,
     /// Whether that drill ran a check.
     pub was_checked: bool,
+    /// Whether a drill has failed in a namespace, where a good backup of several members may fail too.
+    pub is_suspect: bool,
     /// Why it cannot be restored.
     pub damage: Option<String>,
 }
@@ -185,11 +187,17 @@ impl Point {
         })
     }
 
-    /// Earlier releases record a failed drill only on the schedule or the backup that asked for it.
+    /// Adds what only the schedule or the backup that asked for a drill records.
     pub fn add_failure_in(&mut self, namespace: &str, drill: &DrillStatus) {
         let is_tried = self.scope.namespace == namespace && drill.backup.as_ref() == Some(&self.name);
-        if drill.phase == Some(DrillPhase::Failed) && is_tried && drill.has_check.is_none() {
+        if drill.phase != Some(DrillPhase::Failed) || !is_tried {
+            return;
+        }
+        if drill.has_check.is_none() {
+            // Earlier releases have recorded each failure only there.
             self.drill.get_or_insert(DrillPhase::Failed);
+        } else if drill.namespace.is_some() && self.drill.is_none() {
+            self.is_suspect = true;
         }
     }
 

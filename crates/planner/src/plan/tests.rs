@@ -68,6 +68,21 @@ fn a_failed_drill_is_the_last_resort_and_damage_is_none() {
 }
 
 #[test]
+fn a_drill_that_has_failed_in_a_namespace_leaves_a_doubt() {
+    let mut points = [point(1, ALL), point(2, ALL)];
+    let drill = stead_kinds::stead::drill::DrillStatus {
+        phase: Some(DrillPhase::Failed),
+        backup: Some(points[1].name.clone()),
+        has_check: Some(true),
+        namespace: Some("drill-1".into()),
+        ..Default::default()
+    };
+    let namespace = points[1].scope.namespace.clone();
+    points[1].add_failure_in(&namespace, &drill);
+    assert_eq!(outline(&points, &claims("db", "data-0"), ALL), "data-0@2(Suspect)");
+}
+
+#[test]
 fn a_date_in_the_future_is_not_the_newest() {
     let mut points = [point(1, ALL), point(9000, ALL)];
     points.iter_mut().for_each(|point| point.check_date(at(5)));

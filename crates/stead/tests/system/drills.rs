@@ -71,6 +71,13 @@ fn a_drill_proves_a_backup_in_isolation_and_leaves_nothing() {
     cluster.stead("backups sts/large").says(" started ");
     cluster.eventually("stead backups sts/db --from disk --data-dir data | grep ' passed '");
     assert!(said.contains("it runs in a namespace") && !said.contains("proven"), "{said}");
+    large["spec"]["replicas"] = json!(2);
+    sets::roll_out(cluster, &large);
+    apply("SetBackup", "pair", json!({"statefulSet": "large", "drill": {"command": ["false"], "timeoutSeconds": 15}}));
+    cluster.wait("setbackup/pair", "jsonpath={.status.drillError}");
+    let doubt = "backup pair, whose drill has failed, perhaps only because it had no sandbox";
+    assert!(cluster.stead("status").out.contains(doubt));
+    cluster.stead("restore sts/large --dry-run").says(doubt);
     cluster.eventually("! kubectl get namespaces,pv | grep drill-");
     assert_eq!(sets::take_log(cluster, "db"), "", "no drill has written to the node's directory");
 
