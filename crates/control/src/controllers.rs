@@ -102,6 +102,7 @@ pub static ALL: &[Controller] = &[
     backup::repository::CONTROLLER,
     backup::CONTROLLER,
     backup::restore::CONTROLLER,
+    backup::resumption::CONTROLLER,
     backup::drill::CONTROLLER,
     service_address::CONTROLLER,
     service_cidr::CONTROLLER,

@@ -76,6 +76,11 @@ impl History {
         self.in_force().last().map(|restore| restore.to)
     }
 
+    /// When the claim has last got data of a known time.
+    pub fn last_restore_of_backup(&self) -> Option<Timestamp> {
+        self.0.last().filter(|restore| restore.to != Timestamp::UNIX_EPOCH).map(|restore| restore.at)
+    }
+
     /// The last moment at which the claim had the copy with this token.
     pub fn last_with(&self, token: &str) -> Option<Timestamp> {
         let restore = self.0.iter().rfind(|restore| restore.left.as_deref() == Some(token))?;

@@ -155,7 +155,7 @@ const PLACES: &[Place] = &[
                 name: "after-snapshot",
                 values: "a shell command, or a JSON list",
                 default: "none",
-                effect: "Runs in each pod afterwards, also if the backup has failed.",
+                effect: "Runs in each pod afterwards, also if the backup has failed, and after a restore.",
                 page: "storage.md#back-up-a-set",
             },
             Annotation {

@@ -1,4 +1,4 @@
-//! The snapshot hooks of sets in backups of the whole cluster.
+//! The snapshot hooks of sets in backups of the whole cluster, and after restores.
 
 use serde_json::json;
 
@@ -37,4 +37,45 @@ fn cluster_backups_run_the_hooks_and_always_resume_the_pods() {
     crate::images::load(cluster, &crate::images::busybox("box:1"));
     is_tidy();
     cluster.kubectl("exec db-0 -- test ! -e /data/lock").ok();
+}
+
+#[test]
+fn the_second_hook_runs_after_each_kind_of_restore() {
+    let cluster = &sets::cluster("restored-hooks", 1);
+    let hooks = [("before-snapshot", "touch /data/lock"), ("after-snapshot", "rm /data/lock")];
+    let mut set = sets::manifest(cluster, "db", &hooks);
+    set["spec"]["replicas"] = json!(1);
+    cluster.sh("stead repository add disk local:$PWD/repository --data-dir data | grep RESTIC_PASSWORD= > keys").ok();
+    cluster.stead("backup --to disk").ok();
+    sets::roll_out(cluster, &set);
+    cluster.stead("backup sts/db --to disk").ok();
+    let is_unlocked = |kubectl: &str, pod: &str| {
+        cluster.eventually(&format!(
+            "{kubectl} exec {pod} -- sh -c 'test $(wc -l < /data/owners) -gt 1 && test ! -e /data/lock'"
+        ));
+    };
+    for _ in 0..2 {
+        cluster.stead("restore sts/db --yes").ok();
+        is_unlocked("kubectl", "db-0");
+    }
+
+    cluster.stead("backup sts/db").ok();
+    let local = cluster
+        .sh("kubectl get setbackups -o json | jq -j '.items[] | select(.spec.repository == null).metadata.name'")
+        .ok();
+    let restore = json!({"apiVersion": "stead.local/v1", "kind": "SetRestore", "metadata": {"name": "copy"}, "spec": {"backup": local}});
+    cluster.apply(&restore.to_string());
+    is_unlocked("kubectl", "copy-0");
+    cluster.stead("sandbox create trial sts/db").ok();
+    is_unlocked("kubectl --context sandbox-trial", "db-0");
+    cluster.stead("sandbox delete trial").ok();
+
+    // The backup of the cluster is from before the set.
+    cluster.stead("backup sts/db --to disk").ok();
+    cluster.stead("delete --yes").ok();
+    cluster.stead("restore local:$PWD/repository --credentials keys").ok();
+    cluster.start("").ok();
+    crate::images::load(cluster, &crate::images::busybox("box:1"));
+    is_unlocked("kubectl", "db-0");
+    cluster.eventually("kubectl get pvc data-db-0 -o yaml | grep 'stead.local/resumed: .20'");
 }

@@ -20,6 +20,7 @@ mod hooks_only;
 mod renaming;
 pub mod repository;
 pub mod restore;
+pub mod resumption;
 pub mod retained;
 pub mod schedule;
 mod snapshots;

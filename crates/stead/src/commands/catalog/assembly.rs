@@ -13,6 +13,7 @@ use stead_backup_restic::Member;
 use stead_control::facts::list;
 use stead_control::facts::matching::NEEDS_SOURCE;
 use stead_control::names::{DIRECTORY_PROVISIONER, POD, SERVICE, STATEFUL_SET};
+use stead_control::resumption;
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
@@ -266,6 +267,15 @@ impl<'a> Assembly<'a> {
         }
     }
 
+    fn has_second_hook(&self, claim: &Key) -> bool {
+        self.contents.objects.iter().any(|(key, set)| {
+            key.kind == STATEFUL_SET
+                && key.namespace == claim.namespace
+                && set["metadata"]["annotations"][resumption::HOOK].is_string()
+                && uses_claim(set, &claim.name)
+        })
+    }
+
     fn add_data(&mut self, name: &str, Source { point, .. }: Source<'a>) {
         let entry = self.catalog.entry_of(point);
         if let Some(saved) = &entry.saved {
@@ -279,6 +289,8 @@ impl<'a> Assembly<'a> {
             }
         }
         let is_store = self.is_store();
+        // The objects of a cluster's own backup have a SetBackup that runs this hook.
+        let needs_hook = is_store && !self.is_base(entry) && self.has_second_hook(&key_of(name));
         let Some(claim) = self.contents.objects.get_mut(&key_of(name)) else {
             let application = self.claims[name].application.arguments();
             self.obstacles.insert(format!(
@@ -286,6 +298,9 @@ impl<'a> Assembly<'a> {
             ));
             return;
         };
+        if needs_hook {
+            claim["metadata"]["annotations"][resumption::RESUMED] = json!(resumption::DUE);
+        }
         let mut history = self.claims[name].history.clone();
         if !is_store {
             history = history.with(Restore { to: point.time, at: stead_io::clock::now(), left: None });

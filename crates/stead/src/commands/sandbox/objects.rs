@@ -17,6 +17,7 @@ use stead_kinds::workload::dependency::DEPENDS_ON;
 use stead_planner::application::{objects_of, references};
 use stead_planner::claims::pod_spec;
 use stead_planner::coordination;
+use stead_planner::history::RESTORED;
 use stead_planner::selection::{Objects, controller, is_built_in};
 use stead_planner::target::Target;
 use stead_transfer::saved::{is_whole, overlay, volume_key};
@@ -60,7 +61,9 @@ pub fn add_running(saved: &mut Objects, mut running: Objects, is_drill: bool) {
     }
     for (key, object) in saved.iter_mut().filter(|(key, _)| key.kind == CLAIM) {
         if let Some(now) = running.remove(key).filter(|_| !is_whole(object)) {
+            let history = object["metadata"]["annotations"].get(RESTORED).cloned();
             object["metadata"] = now["metadata"].clone();
+            put(&mut object["metadata"]["annotations"], RESTORED, history);
         }
     }
     for (key, object) in saved.iter() {

@@ -2,8 +2,8 @@
 //!
 //! A member that is down must not keep the others from their backup. Its volume is copied as a power cut would leave
 //! it, and the status names the hook that it has missed. A hook that has run and failed must have succeeded in another
-//! member, because it may be what writes the data to the volume. For the same reason the backup promises nothing for the
-//! claims of the member in which it has failed.
+//! member, because it may be what writes the data to the volume. For the same reason the backup promises nothing for
+//! the claims of the member in which it has failed.
 
 use stead_api::Object;
 use stead_kinds::statefulset::options::{Hook, Hooks};
@@ -62,7 +62,9 @@ pub fn run(
                 }
                 Outcome::Failed { why, .. } => failure = failure.or(Some(why)),
                 Outcome::NotRequested => {
-                    hook::request(&set.view, pod, hook, &backup.meta.uid, plan);
+                    if !is_being_resumed(set, pod, plan) {
+                        hook::request(&set.view, pod, hook, &backup.meta.uid, plan);
+                    }
                     is_over = false;
                 }
                 Outcome::Running => is_over = false,
@@ -85,7 +87,14 @@ pub fn run(
     failure.map_or(Ok(true), Err)
 }
 
-fn claims_of(pod: &Object) -> Vec<String> {
+/// The hook that follows a restore could otherwise end what this backup's first hook begins.
+fn is_being_resumed(set: &Set, pod: &Object, plan: &mut Plan) -> bool {
+    let second = set.options.hooks.after_snapshot.as_ref();
+    second
+        .is_some_and(|hook| hook::outcome(&set.view, pod, hook, super::resumption::OCCASION, plan) == Outcome::Running)
+}
+
+pub fn claims_of(pod: &Object) -> Vec<String> {
     let pod = pod.value();
     let volumes = facts::list(&pod["spec"]["volumes"]).iter();
     volumes.filter_map(|volume| Some(volume["persistentVolumeClaim"]["claimName"].as_str()?.to_owned())).collect()

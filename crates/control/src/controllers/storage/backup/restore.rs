@@ -21,7 +21,7 @@ use stead_store::Event;
 
 use super::contents::mounted_claims;
 use super::renaming::rename;
-use super::{addresses, apart, configuration, on_refusal, restore_into, show, stored};
+use super::{addresses, apart, configuration, on_refusal, restore_into, resumption, show, stored};
 use crate::controllers::storage::volume::directory;
 use crate::controllers::storage::volume::search::promised;
 use crate::facts::backup::{home_of, is_in_drill};
@@ -246,6 +246,9 @@ fn create(view: &View, restore: &Object, asked: &RestoreSpec) -> Result<(Plan, V
             if let Some(to) = saved.time().filter(|_| is_in_old_place) {
                 let restored = History::default().with(Restore { to, at: view.now, left: None });
                 value["metadata"]["annotations"][RESTORED] = json!(restored.to_string());
+            }
+            if saved.stateful_set["metadata"]["annotations"][resumption::HOOK].is_string() {
+                value["metadata"]["annotations"][resumption::RESUMED] = json!(resumption::DUE);
             }
             if is_in_drill(view.snapshot, restore) {
                 value["metadata"]["annotations"][EXCLUDE_FROM_BACKUP] = json!("true");
