@@ -46,7 +46,7 @@ pub const SHORT: Length = Length {
         "disks --seeds 500",
         "transfers --seeds 40",
         "promises --seeds 10",
-        "years --seeds 4",
+        "years --seeds 3",
     ],
     variables: &[],
     is_long: false,

@@ -16,7 +16,6 @@ use super::events::BACKUPS;
 use super::repository::Hang;
 use super::{Checked, MACHINES, Sabotage, TURNS, World};
 
-const FAULTS: usize = 5;
 const DRILL_TIMEOUT_SECONDS: u64 = 120;
 /// This is longer than any timeout that a job or a controller waits for.
 const RESUMED_WITHIN_SECONDS: u64 = 4000;
@@ -102,8 +101,9 @@ pub fn run(seed: u64, sabotage: Option<Sabotage>, is_loud: bool) -> Result<u64, 
     let schedules = duties.map(|duty| Arrivals { duty, count: 0, silent_seconds: 0 });
     let mut run = Run { world, schedules };
     run.calm().map_err(|violation| format!("seed {seed}: {violation}"))?;
-    for _ in 0..FAULTS {
-        let fault = ALL_FAULTS[run.world.rng.below(ALL_FAULTS.len() as u64) as usize];
+    let mut faults = ALL_FAULTS.to_vec();
+    while !faults.is_empty() {
+        let fault = faults.swap_remove(run.world.rng.below(faults.len() as u64) as usize);
         run.world.say(|| format!("{fault:?}"));
         run.suffer(fault)
             .and_then(|()| run.calm())
