@@ -52,6 +52,8 @@ const SHORT_BODY_BYTES_MAX: usize = 64 << 10;
 /// How long a request waits for the usage of a new ResourceQuota. After that, admission counts it or refuses the
 /// request.
 const QUOTA_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long a write waits for a store that does not answer. It is the limit of kube-apiserver.
+const WRITE_WAIT_MAX: Duration = Duration::from_secs(34);
 
 /// Serves one HTTP request of a connection whose client certificate named `peer`.
 pub async fn serve(server: Arc<Server>, peer: Option<Arc<User>>, request: http::Request<Incoming>) -> Response<Out> {
@@ -256,7 +258,7 @@ async fn answer<'a>(
     } else {
         drop(head);
         let _turn = crate::own_etcd::keeper::guard_quorum(server, &request).await?;
-        write(server, request).await
+        write_unless_hanging(server, request).await?
     };
     let (reply, notes) = reply.split();
     followed.admission_output.annotations = notes;
@@ -295,6 +297,21 @@ async fn among_servers(
         return Ok(None);
     }
     servers.forward(user, parts, body.peek(server.plane.request_memory()).await?).await
+}
+
+/// As in Kubernetes, a write that has timed out may still be made.
+async fn write_unless_hanging(server: &Server, request: Request) -> Result<Reply, Status> {
+    let mut work = std::pin::pin!(write(server, request));
+    loop {
+        if let Ok(reply) = tokio::time::timeout(WRITE_WAIT_MAX, &mut work).await {
+            return Ok(reply);
+        }
+        if server.plane.commits().lapse(stead_io::clock::now()).is_some() {
+            return Err(Status::timeout(
+                "Timeout: request did not complete within requested timeout - context deadline exceeded",
+            ));
+        }
+    }
 }
 
 /// Has the plane do a request. A collection is deleted page by page, so that nobody waits for the end of thousands.

@@ -45,6 +45,30 @@ fn a_cluster_starts_beside_a_disk_that_hangs() {
     cluster.eventually("kubectl exec db-0 -- ls /data/row");
 }
 
+/// A server whose store is on the disk. It has to end before that is unmounted.
+struct OnDisk<'a>(&'a Cluster);
+
+impl Drop for OnDisk<'_> {
+    fn drop(&mut self) {
+        self.0.sh("stead delete --yes --data-dir mnt-data/store");
+    }
+}
+
+#[test]
+fn a_write_to_a_frozen_store_times_out() {
+    let cluster = &Cluster::new("hung-store");
+    let _mounted = Mounted(cluster);
+    cluster.sh("mkdir mnt-data && truncate -s 1G image && mkfs.ext4 -q image && mount image mnt-data").ok();
+    let _server = OnDisk(cluster);
+    cluster.sh("stead up --no-node --api-port 0 --data-dir mnt-data/store && kubectl create configmap before").ok();
+    let frozen = Frozen(cluster);
+    cluster.sh("fsfreeze --freeze mnt-data").ok();
+    assert!(cluster.kubectl("create configmap during").fails().contains("did not complete within requested timeout"));
+    cluster.kubectl("get configmap before").ok();
+    drop(frozen);
+    cluster.kubectl("create configmap after").ok();
+}
+
 #[test]
 #[ignore = "waits ten minutes for the deadlines"]
 fn mounts_clones_and_downloads_have_deadlines() {
