@@ -26,6 +26,9 @@ fn pods_and_kubectl_reach_every_machine() {
     let cluster = &site.cluster;
     cluster.stead("status").says("near at 192.168.1.2: direct");
     cluster.sh("stead status --data-dir far").says("the server at 192.168.1.1: VXLAN");
+    cluster
+        .sh("script -qec 'stead status --data-dir far' /dev/null")
+        .says("on this machine, which has joined as node far");
     cluster.tells(&[
         ("traffic", traffic),
         ("streams", streams),

@@ -158,6 +158,16 @@ fn the_record_of_replicas_is_validated_and_changed_by_a_command() {
     assert!(cluster.kubectl("annotate --overwrite pv v stead.local/replicas={}").fails().contains("missing field"));
     assert!(cluster.kubectl("annotate pv v stead.local/replicas-").fails().contains("may not be removed"));
     assert!(cluster.stead("volume promote c --node node-1").fails().contains("add --yes"));
+    cluster.apply(
+        "---\n{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingAdmissionPolicy, metadata: {name: frozen}, spec: {\
+         validations: [{expression: 'false'}], matchConstraints: {resourceRules: \
+         [{apiGroups: [''], apiVersions: [v1], operations: [UPDATE], resources: [persistentvolumes]}]}}}\n---\n\
+         {apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingAdmissionPolicyBinding, metadata: {name: frozen}, \
+         spec: {policyName: frozen, validationActions: [Deny]}}",
+    );
+    assert!(cluster.stead("volume promote c --node node-1 --yes").fails().contains("denied"));
+    assert!(!cluster.kubectl("get pvc c -o yaml").ok().contains("restored-data"));
+    cluster.kubectl("delete validatingadmissionpolicybinding frozen").ok();
     cluster.stead("volume promote c --node node-1 --yes").says("goes on with the replica on node-1");
     cluster.kubectl("get pvc c -o yaml").says("stead.local/restored-data: 1970-01-01T00:00:00Z at ");
     assert!(cluster.stead("volume promote c --node node-1 --yes").fails().contains("has the primary already"));
