@@ -12,6 +12,7 @@ use anyhow::{Context, Result};
 use crate::{build, links, packages};
 
 const LESSONS: &str = "examples/README.md";
+const RECIPES: &str = "examples/databases/README.md";
 const SETTINGS: &str = r#"[book]
 title = "Stead"
 
@@ -39,7 +40,8 @@ pub fn run() -> Result<()> {
             fs::copy(file, copy)?;
         }
     }
-    let summary = summary(&fs::read_to_string(links::INDEX)?, &fs::read_to_string(LESSONS)?);
+    let summary =
+        summary(&fs::read_to_string(links::INDEX)?, &fs::read_to_string(LESSONS)?, &fs::read_to_string(RECIPES)?);
     fs::write(sources.join("SUMMARY.md"), summary)?;
     fs::write(book.join("book.toml"), SETTINGS)?;
     crate::run(Command::new(mdbook()?).arg("build").arg(&book))?;
@@ -88,7 +90,7 @@ fn entry(line: &str) -> Option<Entry<'_>> {
     Some(Entry { title, target: rest.split(')').next()? })
 }
 
-fn summary(index: &str, lessons: &str) -> String {
+fn summary(index: &str, lessons: &str, recipes: &str) -> String {
     let mut summary = format!("# Summary\n\n[Stead](README.md)\n[Contents]({})\n", links::INDEX);
     for line in index.lines() {
         if line.starts_with("##") {
@@ -100,6 +102,10 @@ fn summary(index: &str, lessons: &str) -> String {
         if path == LESSONS {
             for Entry { title, target } in lessons.lines().filter_map(entry) {
                 summary += &format!("  - [{title}](examples/{target}/README.md)\n");
+            }
+        } else if path == RECIPES {
+            for Entry { title, target } in recipes.lines().filter_map(entry) {
+                summary += &format!("  - [{title}](examples/databases/{target})\n");
             }
         }
     }
@@ -129,6 +135,8 @@ mod tests {
         let index = "## Learn\n| page | for |\n| [A](install.md) | [b](c) |\n| [Lessons](../examples/README.md) | |";
         let chapters = "# Learn\n\n- [A](docs/install.md)\n- [Lessons](examples/README.md)\n";
         let lesson = "  - [cache](examples/cache/README.md)\n";
-        assert!(summary(index, "| [cache](cache) | |").ends_with(&format!("{chapters}{lesson}")));
+        assert!(summary(index, "| [cache](cache) | |", "").ends_with(&format!("{chapters}{lesson}")));
+        let recipes = summary("| [Databases](../examples/databases/README.md) | |", "", "| [R](redis/README.md) | |");
+        assert!(recipes.ends_with("  - [R](examples/databases/redis/README.md)\n"));
     }
 }

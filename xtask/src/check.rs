@@ -79,10 +79,11 @@ pub const LONG: Length = Length {
 };
 
 /// The suites and filters of the ignored tests that a long run adds.
-const LONG_TESTS: [(&str, &[&str]); 5] = [
+const LONG_TESTS: [(&str, &[&str]); 6] = [
     ("system", &["kubelet::migration", "lessons_without_root"]),
     ("system", &["manual::"]),
-    ("system", &["silence::"]),
+    ("system", &["silence::", "hangs::"]),
+    ("system", &["databases::"]),
     ("package", &[]),
     ("clients", &["--skip", "outside_"]),
 ];

@@ -25,6 +25,8 @@ pub fn lint() -> Result<()> {
         "crates/stead/tests/system/kubelet/peer.sh",
         "crates/stead/tests/system/rootless/machine.sh",
     ]))?;
+    let of_databases: Vec<_> = std::fs::read_dir("crates/stead/tests/system/databases")?.collect::<Result<_, _>>()?;
+    run(Command::new("shellcheck").args(of_databases.iter().map(|entry| entry.path())))?;
     lint_workflows()?;
     let environment = build::target_dir()?.join(RUFF);
     if !environment.join("bin/ruff").is_file() {

@@ -164,9 +164,11 @@ pub const LONG_PACKAGES: &[&str] = &[
     "kmod",
     "mariadb-backup",
     "mariadb-server",
+    "maven",
     "mmdebstrap",
     "nfs-kernel-server",
     "pgbackrest",
     "qemu-system-x86",
     "rabbitmq-server",
+    "zookeeper",
 ];

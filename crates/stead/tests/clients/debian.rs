@@ -46,15 +46,26 @@ pub fn archive(
     programs: Option<&Path>,
     settings: Value,
 ) -> PathBuf {
+    archive_with(directory, names, packages, programs.map(|programs| (programs, "usr/local/bin")).as_slice(), settings)
+}
+
+/// The same with further directories, each with its place in the image.
+pub fn archive_with(
+    directory: &Path,
+    names: &[&str],
+    packages: &[&str],
+    trees: &[(&Path, &str)],
+    settings: Value,
+) -> PathBuf {
     let layer = directory.join("layer.tar");
     pack(&layer, packages);
-    if let Some(programs) = programs {
+    for (tree, place) in trees {
         tar(Command::new("tar")
             .arg("-rf")
             .arg(&layer)
-            .arg(r"--transform=s,^\.,usr/local/bin,")
+            .arg(format!(r"--transform=s,^\.,{place},"))
             .arg("-C")
-            .arg(programs)
+            .arg(tree)
             .arg("."));
     }
     let config = json!({"architecture": "amd64", "os": "linux", "config": settings,

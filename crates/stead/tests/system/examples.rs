@@ -116,6 +116,11 @@ fn every_example_is_named_and_tested() {
         }
         let name = entry.file_name().into_string().unwrap();
         assert!(front.contains(&format!("({name})")), "examples/README.md does not name {name}");
-        assert!(own.contains(&format!("(cluster, \"{name}\"")), "{name} is not tested");
+        assert!(name == "databases" || own.contains(&format!("(cluster, \"{name}\"")), "{name} is not tested");
+    }
+    let trials = fs::read_to_string(repository().join("crates/stead/tests/system/databases.rs")).unwrap();
+    for recipe in fs::read_dir(repository().join("examples/databases")).unwrap().map(Result::unwrap) {
+        let name = recipe.file_name().into_string().unwrap();
+        assert!(!recipe.path().is_dir() || trials.contains(&format!("name: \"{name}\"")), "{name} is not tested");
     }
 }

@@ -28,7 +28,11 @@ mod daemons;
 mod dashboard;
 mod data_model;
 mod data_safety;
+mod databases;
 mod day_two;
+#[allow(dead_code, reason = "the tests of clients use the rest")]
+#[path = "../clients/debian.rs"]
+mod debian;
 mod diagnosis;
 mod drills;
 mod dual_stack;
@@ -49,6 +53,9 @@ mod hostport;
 mod image_store;
 mod images;
 mod ingress;
+#[allow(dead_code, reason = "the tests of clients use the rest")]
+#[path = "../clients/install.rs"]
+mod install;
 mod isolation;
 mod jobs;
 mod kubectl;
@@ -76,6 +83,8 @@ mod place;
 mod pods;
 mod policies;
 mod private_clusters;
+#[path = "../clients/processor.rs"]
+mod processor;
 mod promises;
 mod proxies;
 mod pulls;
