@@ -38,14 +38,17 @@ fn x09_a_set_is_backed_up_between_its_hooks_and_restored() {
     assert_eq!(data(&cluster, "db-1"), "owners db-1");
 
     reaches(&cluster, "SetRestore", "copy", json!({"backup": "first"}), "Ready");
-    assert_eq!(data(&cluster, "copy-1"), "frozen owners db-1 copy-1");
+    cluster.sh("ls data/nodes/*/volumes/snap*/frozen").ok();
+    cluster.eventually("kubectl exec copy-1 -- test ! -e /data/frozen");
+    assert_eq!(data(&cluster, "copy-1"), "owners db-1 copy-1");
     assert_eq!(of_pods(&cluster, "db", "metadata.name"), "db-0 db-1 db-2");
     assert_eq!(cluster.value("service copy", "{.spec.selector.app}"), "copy");
     reaches(&cluster, "SetRestore", "db", json!({"backup": "first"}), "Pending");
     let addresses = of_pods(&cluster, "db", "status.podIP");
     cluster.sh("kubectl delete sts db && kubectl delete pvc -l app=db").ok();
     cluster.wait("setrestore/db", "condition=Ready");
-    assert_eq!(data(&cluster, "db-2"), "frozen owners db-2 db-2");
+    cluster.eventually("kubectl exec db-2 -- test ! -e /data/frozen");
+    assert_eq!(data(&cluster, "db-2"), "owners db-2 db-2");
     assert_eq!(of_pods(&cluster, "db", "status.podIP"), addresses);
 
     refused(
