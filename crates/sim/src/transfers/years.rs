@@ -17,6 +17,8 @@ use super::repository::Hang;
 use super::{Checked, MACHINES, Sabotage, TURNS, World};
 
 const DRILL_TIMEOUT_SECONDS: u64 = 120;
+/// A drill that has passed in a namespace ends its finding a moment before the repository hears of it.
+const NOTED_WITHIN_SECONDS: u64 = 10;
 /// This is longer than any timeout that a job or a controller waits for.
 const RESUMED_WITHIN_SECONDS: u64 = 4000;
 
@@ -80,6 +82,8 @@ struct Arrivals {
     duty: Duty,
     count: usize,
     silent_seconds: u64,
+    /// For how long a finding has been due and missing.
+    unreported_seconds: u64,
 }
 
 struct Run {
@@ -98,7 +102,7 @@ pub fn run(seed: u64, sabotage: Option<Sabotage>, is_loud: bool) -> Result<u64, 
         "drill": {"timeoutSeconds": DRILL_TIMEOUT_SECONDS}});
     assert!(world.create(BACKUPS, "SetBackup", "often", spec));
     let duties = [Duty::SetBackups, Duty::Drills, Duty::ClusterBackups, Duty::Checks, Duty::Prunings];
-    let schedules = duties.map(|duty| Arrivals { duty, count: 0, silent_seconds: 0 });
+    let schedules = duties.map(|duty| Arrivals { duty, count: 0, silent_seconds: 0, unreported_seconds: 0 });
     let mut run = Run { world, schedules };
     run.calm().map_err(|violation| format!("seed {seed}: {violation}"))?;
     let mut faults = ALL_FAULTS.to_vec();
@@ -165,11 +169,14 @@ impl Run {
             for _ in 0..TURNS {
                 self.world.advance()?;
             }
-            for Arrivals { duty, count, silent_seconds } in &mut self.schedules {
+            for Arrivals { duty, count, silent_seconds, unreported_seconds } in &mut self.schedules {
                 let now = duty.successes(&self.world);
                 *silent_seconds = if now > *count { 0 } else { *silent_seconds + 1 };
                 *count = now;
-                if *silent_seconds > duty.reported_within_seconds() && findings(&self.world, duty.kind()).is_empty() {
+                let is_unreported =
+                    *silent_seconds > duty.reported_within_seconds() && findings(&self.world, duty.kind()).is_empty();
+                *unreported_seconds = if is_unreported { *unreported_seconds + 1 } else { 0 };
+                if *unreported_seconds > NOTED_WITHIN_SECONDS {
                     return Err(format!("Reported: {duty:?} have stopped, and there is no finding"));
                 }
             }
