@@ -94,7 +94,7 @@ fn the_leader_goes_with_the_data_in_every_kind_of_restore() {
     cluster.sh(&format!("{undo} --yes")).says("the state of that time");
     assert_eq!(leader(), "second");
 
-    let restore = json!({"apiVersion": "stead.local/v1", "kind": "SetRestore",
+    let mut restore = json!({"apiVersion": "stead.local/v1", "kind": "SetRestore",
         "metadata": {"name": "db", "namespace": "shop"}, "spec": {"backup": backup}});
     for kinds in ["sts,pvc", "setrestore,sts,pvc,endpoints"] {
         cluster.kubectl(&format!("-n shop delete {kinds} --all")).ok();
@@ -102,6 +102,19 @@ fn the_leader_goes_with_the_data_in_every_kind_of_restore() {
         has(cluster, "db-0", "morning");
         assert_eq!(leader(), "first");
     }
+
+    // This backup has no such state, like one of an earlier release.
+    cluster.kubectl("-n shop delete setrestore,endpoints --all").ok();
+    let stateless = json!({"apiVersion": "stead.local/v1", "kind": "SetBackup",
+        "metadata": {"name": "stateless", "namespace": "shop"}, "spec": {"statefulSet": "db"}});
+    cluster.apply(&stateless.to_string());
+    cluster.wait("setbackup/stateless -n shop", "condition=Ready");
+    cluster.kubectl("-n shop delete sts,pvc --all").ok();
+    lead("lock", "third");
+    restore["spec"]["backup"] = json!("stateless");
+    cluster.apply(&restore.to_string());
+    has(cluster, "db-0", "morning");
+    assert_eq!(leader(), "third");
 
     lead("other", "a");
     lead("third", "b");

@@ -74,7 +74,8 @@ pub fn record_coordination(view: &View, backup: &Object, state: &mut SetBackup) 
 
 /// Gives the members of a set that is about to be created the state that belongs to their data.
 pub fn restore_coordination(view: &View, restore: &Object, backup: &SetBackup, set: &Value, plan: &mut Plan) {
-    if backup.spec.ordinal.is_some() && backup.status.set_spec()["replicas"] != 1 {
+    // A backup of an earlier release has recorded none. Without any state, a member that lagged could lead.
+    if backup.status.coordination.is_empty() {
         return;
     }
     let namespace = &*restore.key.namespace;
