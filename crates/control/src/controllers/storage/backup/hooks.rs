@@ -56,7 +56,7 @@ pub fn run(
                 {
                     if !lacked_container {
                         excused.get_or_insert(why);
-                        unwritten.extend(claims_of(pod));
+                        unwritten.extend(facts::state::claim_names(&pod.key.name, &pod.view()));
                     }
                     missed.push(format!("{} could not run in pod {}, which was down", hook.name, pod.key.name));
                 }
@@ -92,12 +92,6 @@ fn is_being_resumed(set: &Set, pod: &Object, plan: &mut Plan) -> bool {
     let second = set.options.hooks.after_snapshot.as_ref();
     second
         .is_some_and(|hook| hook::outcome(&set.view, pod, hook, super::resumption::OCCASION, plan) == Outcome::Running)
-}
-
-pub fn claims_of(pod: &Object) -> Vec<String> {
-    let pod = pod.value();
-    let volumes = facts::list(&pod["spec"]["volumes"]).iter();
-    volumes.filter_map(|volume| Some(volume["persistentVolumeClaim"]["claimName"].as_str()?.to_owned())).collect()
 }
 
 /// The volumes of a replica without a pod on a node are at rest, and no node would answer for it.

@@ -11,7 +11,7 @@ use stead_json::json;
 use stead_kinds::stead::Phase;
 use stead_planner::history::{History, RESTORED};
 
-use super::{hooks, is_under_way};
+use super::is_under_way;
 use crate::controllers::workloads::statefulset::set::Set;
 use crate::facts;
 use crate::facts::backup::set_of;
@@ -65,7 +65,8 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let is_running = |pod: &&Arc<Object>| pod.field("status.phase") == Some("Running") && !pod.meta.is_deleting();
     let Some(pod) = view.at(key).filter(is_running) else { return plan };
     let Some(set) = set_with_hook(view, pod) else { return plan };
-    let claims = hooks::claims_of(pod).into_iter().filter_map(|name| view.get(CLAIM, &key.namespace, &name));
+    let names = facts::state::claim_names(&key.name, &pod.view());
+    let claims = names.iter().filter_map(|name| view.get(CLAIM, &key.namespace, name));
     let waiting = Vec::from_iter(claims.filter(|claim| is_waiting(claim, view.now)));
     if waiting.is_empty() {
         return plan;
