@@ -71,3 +71,21 @@ fn one_member_is_restored_and_emptied_while_the_others_serve() {
     cluster.kubectl("scale sts db --replicas 0").ok();
     assert!(cluster.stead("backup sts/db").fails().contains("is scaled to 0"));
 }
+
+#[test]
+fn a_restore_that_forgets_the_leader_needs_its_plan_named() {
+    let cluster = &sets::cluster("forgotten-leader", 1);
+    let mut set = sets::manifest(cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(2);
+    sets::roll_out(cluster, &set);
+    cluster.stead("backup sts/db").ok();
+    let labels = &set["spec"]["selector"]["matchLabels"];
+    let metadata = json!({"name": "lock", "labels": labels, "annotations": {"leader": "db-1"}});
+    cluster.apply(&json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}).to_string());
+    let leader = || cluster.value("configmap lock", "{.metadata.annotations.leader}");
+
+    let plan = cluster.sh("! stead restore sts/db --yes --data-dir data").says("does not say which member led");
+    assert_eq!(leader(), "db-1");
+    cluster.sh(plan.lines().last().unwrap()).says("has its data back");
+    assert_eq!(leader(), "");
+}

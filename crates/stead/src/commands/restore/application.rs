@@ -41,11 +41,15 @@ pub fn run(asked: &Restore, target: Target) -> Result<()> {
     let shown = Work::plan(client, &catalog, asked)?;
     shown.print();
     let id = confirm::plan_id(&shown.steps);
-    // A place that cannot be read may have a newer backup, so only one who has seen this plan can agree to it.
-    let is_informed = catalog.troubles.is_empty() || asked.backup.is_some() || asked.plan.is_some();
-    if asked.dry_run
-        || !Consent::for_plan(asked.yes && is_informed, asked.plan.as_deref(), &id).ask("Take these steps?")?
+    let mut is_agreed = asked.yes;
+    if is_agreed
+        && asked.plan.is_none()
+        && let Some(risk) = shown.risk()
     {
+        tell!("--yes alone does not agree to this plan, because {risk}.");
+        is_agreed = false;
+    }
+    if asked.dry_run || !Consent::for_plan(is_agreed, asked.plan.as_deref(), &id).ask("Take these steps?")? {
         tell!("\nTo take these steps, run:\n{}", command(asked, &catalog.query, Some(&id)));
         ensure!(asked.dry_run, "nothing was changed");
         return Ok(());
@@ -241,6 +245,18 @@ impl<'a> Work<'a> {
         let own = catalog.query.own.clone().unwrap_or_default();
         if ![&own.id, &String::new()].into_iter().chain(&own.ancestors).any(|id| *id == catalog.cluster.id) {
             self.remarks.push(format!("these are the backups of ANOTHER cluster, {}", catalog.cluster.label()));
+        }
+    }
+
+    /// Why the result may lack data that its user counts on. Only one who has seen the plan can agree to that.
+    fn risk(&self) -> Option<&'static str> {
+        let catalog = self.assembly.catalog;
+        if !catalog.troubles.is_empty() && catalog.query.backup.is_none() {
+            Some("a place that cannot be read may have a newer backup")
+        } else if self.outdated.iter().any(Outdated::forgets_leader) {
+            Some("the restore point does not say which member led")
+        } else {
+            None
         }
     }
 

@@ -18,6 +18,7 @@ pub struct Outdated {
     pub key: Key,
     /// The object at the time of the data, if the restore point has it.
     saved: Option<Value>,
+    has_several_members: bool,
 }
 
 /// `of_claims` gets the objects whose state an undo of each claim has to put back.
@@ -42,8 +43,13 @@ pub fn find(
             of_claims.extend(members().map(|(name, _)| (name.clone(), keys.clone())));
             // The objects of the assembly may be of another point than its data.
             let newest = entries.last().and_then(|entry| entry.saved.as_ref());
+            let has_several_members = BTreeSet::from_iter(members().map(|(_, claim)| &claim.group)).len() > 1;
             for key in keys {
-                all.push(Outdated { saved: newest.and_then(|saved| saved.objects.get(&key)).cloned(), key });
+                all.push(Outdated {
+                    saved: newest.and_then(|saved| saved.objects.get(&key)).cloned(),
+                    key,
+                    has_several_members,
+                });
             }
         }
     }
@@ -51,6 +57,11 @@ pub fn find(
 }
 
 impl Outdated {
+    /// Whether a member that lagged may lead afterwards, and make the others drop their last writes.
+    pub fn forgets_leader(&self) -> bool {
+        self.saved.is_none() && self.has_several_members
+    }
+
     pub fn step(&self) -> String {
         let state = match self.saved {
             Some(_) => "the state of that time",
