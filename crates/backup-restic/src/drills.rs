@@ -4,7 +4,7 @@
 use anyhow::Result;
 use rustic_core::Id;
 use serde::{Deserialize, Serialize};
-use stead_kinds::stead::drill::DrillPhase;
+use stead_kinds::stead::drill::DrillResult;
 
 use crate::Backup;
 use crate::backend::path_in;
@@ -18,7 +18,7 @@ struct Note {
     backup: String,
     /// Higher than that of each earlier note, whatever the clocks say.
     number: u64,
-    result: DrillPhase,
+    result: DrillResult,
     #[serde(default)]
     was_checked: bool,
 }
@@ -36,14 +36,16 @@ fn read(opened: &Opened) -> Result<Vec<(Id, Note)>> {
     Ok(notes)
 }
 
-pub fn note(opened: &Opened, backup: String, result: DrillPhase, was_checked: bool) -> Result<()> {
+pub fn note(opened: &Opened, backup: String, result: DrillResult, was_checked: bool) -> Result<()> {
     let number = read(opened)?.last().map_or(0, |(_, last)| last.number + 1);
     opened.backend.add(DIRECTORY, opened.cipher.encode(&Note { backup, number, result, was_checked })?).map(drop)
 }
 
 pub fn add_results(opened: &Opened, backups: &mut [Backup]) -> Result<()> {
     for (_, note) in read(opened)? {
-        if let Some(backup) = backups.iter_mut().find(|backup| backup.id == note.backup) {
+        if let Some(backup) = backups.iter_mut().find(|backup| backup.id == note.backup)
+            && note.result.replaces(backup.drill)
+        {
             backup.drill = Some(note.result);
             backup.was_checked = note.was_checked;
         }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use stead_file_tree::room::Room;
 use stead_io::channel::Meter;
-use stead_kinds::stead::drill::DrillPhase;
+use stead_kinds::stead::drill::DrillResult;
 use stead_planner::history::Notes;
 
 use crate::access::{Access, Key, Mode};
@@ -69,7 +69,7 @@ pub enum Task {
     },
     NoteDrill {
         backup: String,
-        result: DrillPhase,
+        result: DrillResult,
         was_checked: bool,
     },
     /// Does nothing with read-only access.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use stead_kinds::stead::drill::DrillPhase;
+use stead_kinds::stead::drill::DrillResult;
 use stead_kinds::stead::set_backup::BackupStatus;
 
 use crate::clusters::Identity;
@@ -40,7 +40,7 @@ pub struct Backup {
     pub claims: BTreeMap<String, Timestamp>,
     /// The result of its last drill.
     #[serde(default)]
-    pub drill: Option<DrillPhase>,
+    pub drill: Option<DrillResult>,
     /// Whether that drill ran a check. If not, it has only seen the pods start.
     #[serde(default)]
     pub was_checked: bool,
@@ -60,7 +60,7 @@ impl Backup {
 
     /// Whether it has all that it was meant to have, and no drill has shown otherwise.
     pub fn is_whole(&self) -> bool {
-        !self.is_incomplete && self.damage.is_none() && self.drill != Some(DrillPhase::Failed)
+        !self.is_incomplete && self.damage.is_none() && self.drill != Some(DrillResult::Failed)
     }
 
     /// `restic forget` applies its rules to each host by itself, so no backup displaces that of another set or cluster.

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use jiff::Timestamp;
+use stead_kinds::stead::drill::DrillResult;
 
 use crate::claims::{Claim, Claims, part_of};
 use crate::point::{Extent, Fate, Form, Loss, Point};
@@ -230,7 +231,7 @@ impl<'a> Plan<'a> {
         for member in group {
             if let Some(point) = chosen.filter(|point| member.is_in(point)) {
                 let doubt = flaws(point).worst().or(match point.held[member.name] {
-                    Extent::Whole => point.is_suspect.then_some(Doubt::Suspect),
+                    Extent::Whole => (point.drill == Some(DrillResult::Inconclusive)).then_some(Doubt::Suspect),
                     Extent::Partial => Some(Doubt::Partial),
                     Extent::WithoutHook => Some(Doubt::FailedHook),
                 });

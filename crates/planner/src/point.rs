@@ -6,7 +6,7 @@ use std::fmt;
 use jiff::Timestamp;
 use stead_json::Value;
 use stead_kinds::stead::Phase;
-use stead_kinds::stead::drill::{DrillPhase, DrillStatus};
+use stead_kinds::stead::drill::{DrillPhase, DrillResult, DrillStatus};
 use stead_kinds::stead::set_backup::SetBackup;
 
 use crate::application;
@@ -43,11 +43,9 @@ pub struct Point {
     pub is_fragment: bool,
     /// All claims that its objects show. Empty until those are read.
     pub claims: Claims,
-    pub drill: Option<DrillPhase>,
+    pub drill: Option<DrillResult>,
     /// Whether that drill ran a check.
     pub was_checked: bool,
-    /// Whether a drill has failed in a namespace, where a good backup of several members may fail too.
-    pub is_suspect: bool,
     /// Why it cannot be restored.
     pub damage: Option<String>,
 }
@@ -195,9 +193,9 @@ impl Point {
         }
         if drill.has_check.is_none() {
             // Earlier releases have recorded each failure only there.
-            self.drill.get_or_insert(DrillPhase::Failed);
-        } else if drill.namespace.is_some() && self.drill.is_none() {
-            self.is_suspect = true;
+            self.drill.get_or_insert(DrillResult::Failed);
+        } else if drill.namespace.is_some() {
+            self.drill.get_or_insert(DrillResult::Inconclusive);
         }
     }
 
@@ -211,7 +209,7 @@ impl Point {
     }
 
     pub fn has_failed_drill(&self) -> bool {
-        self.drill == Some(DrillPhase::Failed)
+        self.drill == Some(DrillResult::Failed)
     }
 
     pub fn lacks(&self, claim: &str) -> bool {

@@ -9,7 +9,7 @@ use std::fmt;
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
-use stead_kinds::stead::drill::DrillPhase;
+use stead_kinds::stead::drill::DrillResult;
 
 use crate::listing::Backup;
 
@@ -123,7 +123,7 @@ fn last_of_replaced_claims<'a>(series: &[&'a Backup]) -> Vec<(&'a Backup, &'a st
         if let Some((claim, _)) = successors.iter().find(|(claim, since)| is_replaced(claim, **since)) {
             kept.push((*backup, *claim));
         }
-        if backup.drill != Some(DrillPhase::Failed) {
+        if matches!(backup.drill, None | Some(DrillResult::Passed)) {
             successors.retain(|claim, since| !is_replaced(claim, *since));
         }
         for (claim, created) in &backup.claims {
@@ -219,7 +219,8 @@ impl Policy {
             }
         }
         // The newer ones may yet fail their drills.
-        if let Some(backup) = series.iter().find(|backup| backup.is_whole() && backup.drill == Some(DrillPhase::Passed))
+        if let Some(backup) =
+            series.iter().find(|backup| backup.is_whole() && backup.drill == Some(DrillResult::Passed))
         {
             keep(backup, Reason::LastProven);
         }
@@ -291,8 +292,8 @@ mod tests {
             backups[index].claims = [("shop/data".into(), backups[if index < 4 { 2 } else { 4 }].time)].into();
         }
         assert_eq!(Retention::default().expired(&backups, "nightly"), ["07", "06", "05", "03", "01"]);
-        backups[4].drill = Some(DrillPhase::Passed);
-        backups[7].drill = Some(DrillPhase::Failed);
+        backups[4].drill = Some(DrillResult::Passed);
+        backups[7].drill = Some(DrillResult::Failed);
         assert_eq!(Retention::default().expired(&backups, "nightly"), ["06", "03", "01"]);
     }
 

@@ -119,8 +119,10 @@ fn the_steps_lead_to_a_proven_backup() {
     assert_eq!(set(world).drill_failure.unwrap(), "no");
     change(world, SET_BACKUP, "db-own", json!({"status": {"drill": {"backup": "first"}}}));
     assert_eq!(outcomes(world)[2..], [FromCopy; 3], "the error of a schedule may be that of an earlier backup");
-    change(world, SET_BACKUP, "first", json!({"status": {"drillResult": "Failed"}}));
-    assert_eq!(outcomes(world)[2..], [Depends; 3]);
+    for result in ["Inconclusive", "Failed"] {
+        change(world, SET_BACKUP, "first", json!({"status": {"drillResult": result}}));
+        assert_eq!(outcomes(world)[2..], [Depends; 3]);
+    }
 }
 
 #[test]

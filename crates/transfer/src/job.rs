@@ -9,7 +9,7 @@ use std::task::{Poll, Waker};
 
 use jiff::Timestamp;
 use stead_api::Request;
-use stead_kinds::stead::drill::DrillPhase;
+use stead_kinds::stead::drill::DrillResult;
 use stead_store::Snapshot;
 
 use crate::context::Context;
@@ -83,7 +83,7 @@ pub enum Task {
     },
     NoteDrill {
         backup: String,
-        result: DrillPhase,
+        result: DrillResult,
         was_checked: bool,
     },
     NoteRestores(stead_planner::history::Notes),

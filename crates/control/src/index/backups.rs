@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use stead_api::{Key, Object};
 use stead_kinds::stead::Phase;
-use stead_kinds::stead::drill::DrillPhase;
+use stead_kinds::stead::drill::DrillResult;
 use stead_kinds::stead::set_backup::SetBackup;
 use stead_planner::listing::Backup;
 
@@ -58,7 +58,7 @@ impl Backups {
                 id: backup.key.name.to_string(),
                 set: backup.key.name.to_string(),
                 // A further whole copy for the last drill that has passed could fill the disk.
-                drill: status.drill_result.filter(|result| *result == DrillPhase::Failed),
+                drill: status.drill_result.filter(|result| *result == DrillResult::Failed),
                 ..Backup::of_set(&backup.key.namespace, &status)
             };
             self.summaries.insert(backup.key.clone(), summary);

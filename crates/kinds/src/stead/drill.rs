@@ -55,7 +55,7 @@ impl DrillSpec {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Report {
     /// Passed or Failed. There is none if the sandbox could not try the backup.
-    pub result: Option<DrillPhase>,
+    pub result: Option<DrillResult>,
     /// Why it has not passed.
     pub error: Option<String>,
 }
@@ -67,6 +67,22 @@ pub enum DrillPhase {
     Checking,
     Passed,
     Failed,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub enum DrillResult {
+    Passed,
+    Failed,
+    // The drill has failed in a namespace, where a good backup may fail too.
+    Inconclusive,
+}
+
+impl DrillResult {
+    /// Whether this takes the place of a backup's earlier result.
+    pub fn replaces(self, earlier: Option<DrillResult>) -> bool {
+        self != DrillResult::Inconclusive || earlier.is_none()
+    }
 }
 
 /// The drill that is under way, or else the last one.

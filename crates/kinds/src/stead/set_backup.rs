@@ -8,7 +8,7 @@ use stead_api::{Key, Quantity};
 use stead_json::Value;
 
 use super::condition::Conditions;
-use super::drill::{DrillPhase, DrillSpec, DrillStatus};
+use super::drill::{DrillResult, DrillSpec, DrillStatus};
 use super::job::JobStatus;
 use super::reading::{decode, or_default};
 #[cfg(test)]
@@ -185,12 +185,13 @@ pub struct BackupStatus {
     pub drill: DrillStatus,
     /// Why the last drill that has ended has failed.
     pub drill_error: Option<String>,
-    /// Passed or Failed: what the last drill of this very backup has shown, whoever asked for it.
+    /// What the last drill of this very backup has shown, whoever asked for it: Passed, Failed, or Inconclusive if it
+    /// has failed without a sandbox.
     #[serde(deserialize_with = "or_default")]
-    pub drill_result: Option<DrillPhase>,
+    pub drill_result: Option<DrillResult>,
     /// The result that the repository has, where it outlives the cluster.
     #[serde(deserialize_with = "or_default")]
-    pub stored_drill_result: Option<DrillPhase>,
+    pub stored_drill_result: Option<DrillResult>,
     /// When a drill has last passed.
     #[serde(deserialize_with = "or_default")]
     pub last_proven_restore_time: Option<Timestamp>,

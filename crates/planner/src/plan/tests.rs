@@ -59,7 +59,7 @@ fn a_whole_application_comes_from_one_point_and_a_replica_from_its_newest() {
 
 #[test]
 fn a_failed_drill_is_the_last_resort_and_damage_is_none() {
-    let failed = Point { drill: Some(DrillPhase::Failed), ..point(2, ALL) };
+    let failed = Point { drill: Some(DrillResult::Failed), ..point(2, ALL) };
     let points = [point(1, ALL), failed, Point { damage: Some("gone".into()), ..point(3, ALL) }];
     let one = &claims("db", "data-0");
     assert_eq!(outline(&points, one, ALL), "data-0@1 3:Damaged 2:FailedDrill");

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use stead_control::names::VOLUME;
 use stead_control::stored_backup::SOURCE_PREFIX;
 use stead_kinds::persistentvolume::directory::{COPY_FROM_REPOSITORY, COPY_OF};
-use stead_kinds::stead::drill::DrillPhase;
+use stead_kinds::stead::drill::DrillResult;
 use stead_planner::point::Point;
 use stead_transfer::job::{Record, Task};
 use stead_transfer::jobs::set_backup::member;
@@ -141,7 +141,7 @@ impl World {
                 record.map(Answer::SetRecord).ok_or_else(|| FailureKind::Damaged.because("it has no such record"))
             }
             Task::NoteDrill { backup, result, was_checked } => {
-                *passed_drills += usize::from(*result == DrillPhase::Passed);
+                *passed_drills += usize::from(*result == DrillResult::Passed);
                 if let Some(one) = committed.get_mut(backup) {
                     one.backup.drill = Some(*result);
                     one.backup.was_checked = *was_checked;

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use stead_control::names::VOLUME;
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory::DIRECTORY_MADE;
-use stead_kinds::stead::drill::DrillPhase;
+use stead_kinds::stead::drill::DrillResult;
 use stead_node::volume_store::VolumeStore;
 use stead_transfer::job::SessionId;
 use stead_transfer::limits::{CLOSED_COPY_TIMEOUT, FROZEN_MAX, GATES_CLOSED_MAX};
@@ -220,11 +220,11 @@ impl World {
                 // No set is ready within a second. Half of the others do not fit into a sandbox.
                 let mut drilled = Drilled::untried("the model says so".into());
                 drilled.report.result = if order.check.timeout() == 1 {
-                    Some(DrillPhase::Failed)
+                    Some(DrillResult::Failed)
                 } else {
-                    self.rng.percent(50).then_some(DrillPhase::Passed)
+                    self.rng.percent(50).then_some(DrillResult::Passed)
                 };
-                self.repository.passed_drills += usize::from(drilled.report.result == Some(DrillPhase::Passed));
+                self.repository.passed_drills += usize::from(drilled.report.result == Some(DrillResult::Passed));
                 return Poll::Ready(Ok(Answer::Drilled(drilled)));
             }
             _ => unreachable!("only commands give other orders"),

@@ -7,7 +7,7 @@ use serde::Serialize;
 use stead_backup_format::archive::manifest_of;
 use stead_cli::flags::Backups;
 use stead_client::Client;
-use stead_kinds::stead::drill::DrillPhase;
+use stead_kinds::stead::drill::DrillResult;
 use stead_planner::claims::part_of;
 use stead_planner::point::Form;
 use stead_planner::target::Target;
@@ -31,7 +31,7 @@ struct Row {
     place: String,
     /// The size of its files, unless a machine or a driver does not tell.
     bytes: Option<u64>,
-    drill: Option<DrillPhase>,
+    drill: Option<DrillResult>,
     /// Whether a drill that has passed ran a check.
     was_checked: bool,
     notes: Vec<String>,
@@ -197,7 +197,7 @@ fn table(rows: Vec<Row>) -> Table {
         let id = if id == name { String::new() } else { id };
         let drill = match drill {
             None => String::new(),
-            Some(DrillPhase::Passed) if !was_checked => "started".into(),
+            Some(DrillResult::Passed) if !was_checked => "started".into(),
             Some(result) => format!("{result:?}").to_lowercase(),
         };
         let cells = [format!("{time:.0}"), name, id, of, place, size, drill, notes.join(", ")];

@@ -73,11 +73,18 @@ fn a_drill_proves_a_backup_in_isolation_and_leaves_nothing() {
     assert!(said.contains("it runs in a namespace") && !said.contains("proven"), "{said}");
     large["spec"]["replicas"] = json!(2);
     sets::roll_out(cluster, &large);
-    apply("SetBackup", "pair", json!({"statefulSet": "large", "drill": {"command": ["false"], "timeoutSeconds": 15}}));
-    cluster.wait("setbackup/pair", "jsonpath={.status.drillError}");
+    apply(
+        "SetBackup",
+        "pair",
+        json!({"statefulSet": "large", "repository": "disk", "drill": {"command": ["false"], "timeoutSeconds": 15}}),
+    );
+    cluster.wait("setbackup/pair", "jsonpath={.status.storedDrillResult}=Inconclusive");
     let doubt = "backup pair, whose drill has failed, perhaps only because it had no sandbox";
     assert!(cluster.stead("status").out.contains(doubt));
+    // As after a lost site, only the repository knows of the drill now.
+    cluster.kubectl("delete setbackup pair").ok();
     cluster.stead("restore sts/large --dry-run").says(doubt);
+    cluster.stead("backups sts/large").says(" inconclusive ");
     cluster.eventually("! kubectl get namespaces,pv | grep drill-");
     assert_eq!(sets::take_log(cluster, "db"), "", "no drill has written to the node's directory");
 

@@ -17,7 +17,7 @@ use stead_control::names::{CLAIM, EVENT, POD, STATEFUL_SET};
 use stead_io::channel::Channel;
 use stead_json::{Value, json};
 use stead_kinds::pod::hook::{HookRequest, PREFIX};
-use stead_kinds::stead::drill::{DrillPhase, REPEAT_AFTER_SECONDS, Report};
+use stead_kinds::stead::drill::{DrillResult, REPEAT_AFTER_SECONDS, Report};
 use stead_planner::application::{self, references};
 use stead_planner::claims::{Claims, key_of};
 use stead_planner::selection::{Objects, uses_claim};
@@ -57,8 +57,8 @@ pub fn main() -> Result<()> {
     let mut drilled = Drilled::untried(String::new());
     let outcome = attempt(&data_dir, &order, &channel, &mut drilled);
     let result = match &outcome {
-        Ok(()) => Some(DrillPhase::Passed),
-        Err(error) => (error.is::<Fault>() || Kind::of(error) == Kind::Damaged).then_some(DrillPhase::Failed),
+        Ok(()) => Some(DrillResult::Passed),
+        Err(error) => (error.is::<Fault>() || Kind::of(error) == Kind::Damaged).then_some(DrillResult::Failed),
     };
     drilled.report = Report { result, error: outcome.err().map(|error| format!("{error:#}")) };
     locked(&channel).answer(Ok(drilled))

@@ -21,7 +21,7 @@ use stead_apiserver::admission::MAY_COPY;
 use stead_kinds::cronjob::schedule::Schedule;
 use stead_kinds::statefulset::options::Hook;
 use stead_kinds::stead::Phase;
-use stead_kinds::stead::drill::{DrillPhase, DrillSpec, DrillStatus, REPEAT_AFTER_SECONDS, Report};
+use stead_kinds::stead::drill::{DrillPhase, DrillResult, DrillSpec, DrillStatus, REPEAT_AFTER_SECONDS, Report};
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, SetBackup};
 use stead_kinds::stead::set_restore::RestoreStatus;
 use stead_store::Event;
@@ -214,7 +214,7 @@ impl<'a> Drill<'a> {
         };
         let why = error.unwrap_or_default();
         match result {
-            Some(DrillPhase::Passed) => self.pass(),
+            Some(DrillResult::Passed) => self.pass(),
             Some(_) => return Err(self.blame(why)),
             None if why == SANDBOX_DELETED => return Err("its sandbox was deleted; `stead drill` tries again".into()),
             None if self.spec.application.is_some() || self.drill_spec().prepare.is_some() => return Err(why),
@@ -285,6 +285,7 @@ impl<'a> Drill<'a> {
         let timeout = self.drill_spec().timeout();
         if self.seconds() >= i64::from(timeout) {
             // In a namespace, a good backup of a clustered database may never become ready.
+            self.record(DrillResult::Inconclusive);
             return Err(match restore.filter(|_| !is_restored) {
                 Some(restore) => format!("the set was not ready after {timeout} s: {}", hindrances(&view, restore)),
                 None => format!("the check had not ended after {timeout} s"),
@@ -295,15 +296,16 @@ impl<'a> Drill<'a> {
         // A lack of room or an outage says nothing about the backup.
         if let Some(why) = check_volumes(&view, &namespace).err().or(RestoreStatus::of(restore).repository_error) {
             if ["damaged", "corrupt", "cannot be restored"].iter().any(|words| why.contains(words)) {
-                self.record(DrillPhase::Failed);
+                self.record(DrillResult::Failed);
             }
             return Err(why);
         }
         if Phase::of(restore) == Phase::Failed {
+            self.record(DrillResult::Inconclusive);
             return Err(hindrances(&view, restore));
         }
         if !is_restored {
-            return check_configuration(&view, &namespace).inspect_err(|_| self.record(DrillPhase::Failed));
+            return check_configuration(&view, &namespace).inspect_err(|_| self.record(DrillResult::Failed));
         }
         if self.status.drill.phase == Some(DrillPhase::Restoring) {
             self.status.drill.phase = Some(DrillPhase::Checking);
@@ -345,9 +347,10 @@ impl<'a> Drill<'a> {
         let excuse = if lacks_program(&why) {
             "the check could not run"
         } else if has_peers && self.status.drill.namespace.is_some() {
+            self.record(DrillResult::Inconclusive);
             "no sandbox could run the set, and in a namespace its members have other addresses"
         } else {
-            self.record(DrillPhase::Failed);
+            self.record(DrillResult::Failed);
             return why;
         };
         format!("{why}; this does not count against the backup, because {excuse}")
@@ -355,9 +358,12 @@ impl<'a> Drill<'a> {
 
     /// Writes the result into the backup that was tried, where restores and retention read it. The check goes along,
     /// or a drill of that backup alone could overturn the result with an earlier, weaker one.
-    fn record(&mut self, result: DrillPhase) {
+    fn record(&mut self, result: DrillResult) {
         let name = self.status.drill.backup.as_deref().unwrap_or_default();
         let has_check = self.has_check();
+        if !result.replaces(self.backup().ok().and_then(|backup| BackupStatus::of(backup).drill_result)) {
+            return;
+        }
         if *self.owner.key.name == *name {
             put_result(&mut self.status, result, has_check);
         } else if let Some(backup) = self.view.get(SET_BACKUP, &self.owner.key.namespace, name) {
@@ -374,7 +380,7 @@ impl<'a> Drill<'a> {
     }
 
     fn pass(&mut self) {
-        self.record(DrillPhase::Passed);
+        self.record(DrillResult::Passed);
         self.status.drill.phase = Some(DrillPhase::Passed);
         self.status.drill.seconds = Some(self.seconds());
         self.status.last_proven_restore_time = Some(facts::whole_seconds(self.view.now));
@@ -395,9 +401,9 @@ impl<'a> Drill<'a> {
     }
 }
 
-fn put_result(tried: &mut BackupStatus, result: DrillPhase, has_check: bool) {
+fn put_result(tried: &mut BackupStatus, result: DrillResult, has_check: bool) {
     tried.drill_result = Some(result);
-    if result == DrillPhase::Passed && tried.was_checked.replace(has_check) != Some(has_check) {
+    if result == DrillResult::Passed && tried.was_checked.replace(has_check) != Some(has_check) {
         // The repository has to learn that, too.
         tried.stored_drill_result = None;
     }

@@ -79,16 +79,20 @@ fn a_mistyped_check_says_nothing_about_the_backup() {
 
 #[test]
 fn in_a_namespace_a_check_counts_only_against_a_set_without_peers() {
-    for (ordinals, result) in [(json!([0]), Some(DrillPhase::Failed)), (json!([0, 1]), None)] {
+    for (status, result) in [
+        (json!({"ordinals": [0]}), DrillResult::Failed),
+        (json!({"ordinals": [0, 1]}), DrillResult::Inconclusive),
+        (json!({"ordinals": [0, 1], "drillResult": "Failed"}), DrillResult::Failed),
+    ] {
         let mut world = world("");
-        change(&mut world, &key(), json!({"status": {"ordinals": ordinals}}));
         begin_in_namespace(&mut world);
+        change(&mut world, &key(), json!({"status": status}));
         let view = world.view();
         let owner = view.at(&key()).unwrap();
         let SetBackup { spec, status } = SetBackup::of(owner).unwrap();
         let mut drill = Drill { view, owner, spec, status, plan: Plan::none() };
         drill.blame("check failed in pod db-0: CLUSTERDOWN".into());
-        assert_eq!(drill.status.drill_result, result);
+        assert_eq!(drill.status.drill_result, Some(result));
     }
 }
 
