@@ -131,8 +131,9 @@ fn x03_x08_x15_replicas_get_their_data_from_others() {
         only(&format!("node-{}", replicas - 1));
         set["spec"]["replicas"] = json!(replicas);
         roll_out(&cluster, &set);
+        cluster.eventually(&format!("kubectl exec db-{} -- test ! -e /data/frozen", replicas - 1));
     }
-    assert_eq!(data(&cluster, "db-2"), "frozen owners db-0 db-1 db-2");
+    assert_eq!(data(&cluster, "db-2"), "owners db-0 db-1 db-2");
 
     only("node-0 node-1 node-2");
     set["spec"]["volumeClaimTemplates"].as_array_mut().unwrap().push(claim("wal"));
@@ -155,6 +156,7 @@ fn x03_x08_x15_replicas_get_their_data_from_others() {
         cluster.kubectl(&format!("annotate sts db stead.local/lost-volume={policy}")).ok();
         cluster.wait("sts/db", "condition=Available");
         cluster.kubectl(&format!("exec db-{ordinal} -- ls /wal")).says(wal);
+        cluster.eventually(&format!("kubectl exec db-{ordinal} -- test ! -e /data/frozen"));
         assert_eq!(cluster.value(&format!("pv {volumes}"), "{.items[*].status.phase}"), "Released Released");
         cluster.kubectl("annotate sts db stead.local/lost-volume-").ok();
     }

@@ -43,7 +43,7 @@ pub fn create_missing(set: &Set, ordinal: i64, plan: &mut Plan) -> bool {
         }
         let mut claim = new(set, template, ordinal, value);
         for seed in seeds.iter().filter(|seed| seed.is_for(template)) {
-            seed.apply(&mut claim);
+            seed.apply(set, &mut claim);
         }
         let has_source =
             ["dataSource", "dataSourceRef", "selector"].iter().any(|field| claim["spec"][*field].is_object());

@@ -20,7 +20,7 @@ use stead_planner::point::Point;
 use super::pods::Pods;
 use super::set::{Set, note};
 use super::{claims, lost_volume};
-use crate::controllers::storage::backup;
+use crate::controllers::storage::backup::{self, resumption};
 use crate::facts;
 use crate::facts::backup::SEED_SUFFIX;
 use crate::facts::names::{CLAIM, SET_BACKUP};
@@ -56,9 +56,14 @@ impl Seed {
         }
     }
 
-    pub fn apply(&self, claim: &mut Value) {
+    pub fn apply(&self, set: &Set, claim: &mut Value) {
         match self {
-            Seed::Backup(volume) => backup::restore_into(claim, volume),
+            Seed::Backup(volume) => {
+                backup::restore_into(claim, volume);
+                if set.options.hooks.after_snapshot.is_some() {
+                    claim["metadata"]["annotations"][resumption::RESUMED] = json!(resumption::DUE);
+                }
+            }
             Seed::Restore { volume, history } => {
                 backup::restore_into(claim, volume);
                 claim["metadata"]["annotations"][RESTORED] = json!(history.to_string());
