@@ -3,19 +3,20 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use stead_api::{Key, KindName};
-use stead_json::Value;
-use stead_kinds::names::{CLAIM, CRON_JOB, DAEMON_SET, DEPLOYMENT, POD, STATEFUL_SET};
+use stead_api::{Key, KindName, LabelSelector};
+use stead_json::{Value, json};
+use stead_kinds::names::{CLAIM, CRON_JOB, DAEMON_SET, DEPLOYMENT, POD, SERVICE, STATEFUL_SET};
 use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
 use stead_kinds::statefulset::options::{RESERVE_ORDINALS, ordinals, replica_ranges};
 
+use crate::application::labels_of;
 use crate::history::History;
 use crate::list;
 use crate::selection::{Objects, controller, is_built_in};
 use crate::target::Target;
 
 /// What [`claims_in`] has to see. Other objects only add the owners of owners.
-pub const KINDS: [KindName; 6] = [CLAIM, STATEFUL_SET, DEPLOYMENT, DAEMON_SET, CRON_JOB, POD];
+pub const KINDS: [KindName; 7] = [CLAIM, STATEFUL_SET, DEPLOYMENT, DAEMON_SET, CRON_JOB, POD, SERVICE];
 /// References may form a circle.
 const OWNERS_MAX: usize = 8;
 
@@ -40,6 +41,14 @@ impl Claim {
     /// Whether data of this time is its own, and not that of an earlier claim with its name.
     pub fn existed_at(&self, time: Timestamp) -> bool {
         self.created <= Some(time) || self.history.origin().is_some_and(|origin| origin.as_second() <= time.as_second())
+    }
+
+    /// What its user would protect and restore: for the pods of an operator, their outermost owner.
+    pub fn whole(&self) -> &Target {
+        match self.owners.last() {
+            Some(owner) if !self.application.has_built_in_kind() && !owner.has_built_in_kind() => owner,
+            _ => &self.application,
+        }
     }
 
     pub fn is_part_of(&self, name: &str, target: &Target) -> bool {
@@ -79,10 +88,11 @@ pub fn part_of(all: &Claims, target: &Target) -> Claims {
 
 /// All claims that have a volume, except the ephemeral ones.
 pub fn claims_in(objects: &Objects) -> Claims {
-    let mut search = Search { objects, by_uid: BTreeMap::new(), found: Claims::new() };
+    let mut search = Search { objects, by_uid: BTreeMap::new(), domains: Vec::new(), found: Claims::new() };
     let mut users = Vec::new();
     for (key, object) in objects {
         search.by_uid.extend(object["metadata"]["uid"].as_str().map(|uid| (uid, object)));
+        search.domains.extend(Domain::of(key, object));
         // A claim is its database's, also if a job or a pod for debugging mounts it too.
         let rank = match key.kind {
             STATEFUL_SET => 0,
@@ -106,9 +116,33 @@ pub fn claims_in(objects: &Objects) -> Claims {
     search.found
 }
 
+/// A headless Service of a custom resource. An operator may tie several groups of pods and their claims to that
+/// resource only by the labels that this Service selects.
+struct Domain<'a> {
+    service: &'a Key,
+    members: LabelSelector,
+}
+
+impl<'a> Domain<'a> {
+    fn of(key: &'a Key, object: &Value) -> Option<Domain<'a>> {
+        let selector = &object["spec"]["selector"];
+        let is_headless = key.kind == SERVICE && object["spec"]["clusterIP"] == "None";
+        if !is_headless || is_built_in(owner_of(object)?) || selector.as_object()?.is_empty() {
+            return None;
+        }
+        let members = LabelSelector::from_value(Some(&json!({"matchLabels": selector}))).ok()?;
+        Some(Domain { service: key, members })
+    }
+}
+
+fn owner_of(object: &Value) -> Option<&Value> {
+    controller(object).or(list(&object["metadata"]["ownerReferences"]).first())
+}
+
 struct Search<'a> {
     objects: &'a Objects,
     by_uid: BTreeMap<&'a str, &'a Value>,
+    domains: Vec<Domain<'a>>,
     found: Claims,
 }
 
@@ -162,6 +196,11 @@ impl Search<'_> {
         let meta = &claim["metadata"];
         let is_excluded = meta["annotations"][EXCLUDE_FROM_BACKUP] == "true";
         let mut owners = self.owners_of(user);
+        for owner in self.owners_of_domain(user) {
+            if !owners.contains(&owner) {
+                owners.push(owner);
+            }
+        }
         let application = if [POD, CLAIM].contains(&user.kind) && !owners.is_empty() {
             owners.remove(0)
         } else {
@@ -182,11 +221,27 @@ impl Search<'_> {
         self.found.insert(name, claim);
     }
 
+    /// For the pod of an operator, and for a claim while its pod is away.
+    fn owners_of_domain(&self, key: &Key) -> Vec<Target> {
+        let object = &self.objects[key];
+        let may_be_member = match owner_of(object) {
+            Some(owner) => [POD, CLAIM].contains(&key.kind) && !is_built_in(owner),
+            None => key.kind == CLAIM,
+        };
+        if !may_be_member {
+            return Vec::new();
+        }
+        let labels = labels_of(object);
+        let has_member =
+            |domain: &&Domain| domain.service.namespace == key.namespace && domain.members.matches(&labels);
+        self.domains.iter().find(has_member).map_or_else(Vec::new, |domain| self.owners_of(domain.service))
+    }
+
     fn owners_of(&self, key: &Key) -> Vec<Target> {
         let mut owners = Vec::new();
         let mut next = self.objects.get(key);
         while let Some(object) = next
-            && let Some(owner) = controller(object).or(list(&object["metadata"]["ownerReferences"]).first())
+            && let Some(owner) = owner_of(object)
             && owners.len() < OWNERS_MAX
         {
             let [kind, name, uid] = ["kind", "name", "uid"].map(|field| owner[field].as_str().unwrap_or_default());

@@ -76,7 +76,7 @@ fn verdict(loss: Loss, Source { point, doubt }: Source, name: &str, claim: &Clai
         (Place::Bucket, _) => " in a bucket",
         _ => ", if its repository is elsewhere",
     };
-    let target = if claim.is_spare { Target::claim(name) } else { claim.application.clone() };
+    let target = if claim.is_spare { Target::claim(name) } else { claim.whole().clone() };
     let (hazard, command) = match loss {
         Loss::Machine => (Hazard::LostMachine, "stead recover".into()),
         Loss::Site => (Hazard::LostSite, "stead recover --from URL --credentials FILE".into()),

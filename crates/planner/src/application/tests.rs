@@ -84,3 +84,22 @@ fn the_claim_of_a_reserved_ordinal_is_spare() {
     let claims = claims_in(&all);
     assert!(claims["shop/wal-db-0"].is_spare && !claims["shop/data-db-1"].is_spare);
 }
+
+#[test]
+fn a_resource_has_the_members_of_its_headless_service_also_while_their_pods_are_away() {
+    let mut all = namespace();
+    let pod = Key::new(POD, "shop", "pg-1");
+    for key in [&pod, &key_of("shop/pg-1"), &key_of("shop/pg-1-wal")] {
+        all.get_mut(key).unwrap()["metadata"]["labels"] = json!({"fleet": "f"});
+    }
+    let owner = json!({"apiVersion": "a.b/v1", "kind": "Fleet", "name": "f", "uid": "f"});
+    let spec = json!({"clusterIP": "None", "selector": {"fleet": "f"}});
+    all.insert(Key::new(SERVICE, "shop", "f"), json!({"metadata": {"ownerReferences": [owner]}, "spec": spec}));
+    let fleet = Target::new("Fleet", "shop", "f");
+    for _ in ["with the pod", "without it"] {
+        let claims = part_of(&claims_in(&all), &fleet);
+        assert_eq!(Vec::from_iter(claims.keys()), ["shop/pg-1", "shop/pg-1-wal"]);
+        assert_eq!(*claims["shop/pg-1"].whole(), fleet);
+        all.remove(&pod);
+    }
+}

@@ -129,10 +129,7 @@ fn rows(objects: &Objects, pods: &[&Value], subjects: &[Subject]) -> Vec<[String
             continue;
         };
         let own = claims.get(&name).filter(|claim| !claim.is_spare || *key_of(&name).name != *subject.name);
-        applications
-            .entry(own.map_or(Target::claim(&name), |claim| claim.application.clone()))
-            .or_default()
-            .push(subject);
+        applications.entry(own.map_or(Target::claim(&name), |claim| claim.whole().clone())).or_default().push(subject);
     }
     let now = stead_io::clock::now();
     let mut rows = Vec::new();
