@@ -18,7 +18,7 @@ mod verdicts;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 pub use steps::Step;
-pub use subjects::{assess, failed_single_drills};
+pub use subjects::{assess, by_application, failed_single_drills};
 
 /// A StatefulSet with its claims, or a claim that belongs to none.
 #[derive(Debug, Serialize, Deserialize)]
@@ -27,6 +27,9 @@ pub struct Subject {
     pub kind: String,
     pub namespace: String,
     pub name: String,
+    /// What a claim outside of a StatefulSet belongs to, such as `deploy/wiki` or `cluster/db`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub application: Option<String>,
     /// For each hazard, the worst verdict of its claims.
     #[serde(deserialize_with = "known_verdicts")]
     pub verdicts: Vec<Verdict>,

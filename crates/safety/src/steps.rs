@@ -105,9 +105,15 @@ pub fn of_lone_claim(
     claim: &Object,
     facts: &Facts,
     application: &Target,
+    backups: &[&Object],
 ) -> Vec<Step> {
     if facts.storage == Storage::Foreign || is_excluded_from_backup(claim) {
         return Vec::new();
+    }
+    if facts.storage != Storage::Fixed
+        && let Some(schedule) = schedule_among(backups, true)
+    {
+        return Vec::from_iter(follow_up(subject, schedule, backups));
     }
     let has_copy = has_copy_against(subject, Hazard::LostSite);
     let has_schedule = |one: &Object| RepositorySpec::of(one).is_ok_and(|spec| spec.cluster_backups.is_some());
@@ -175,13 +181,9 @@ fn snapshot(claim: &Subject) -> Step {
 
 pub fn of_set(objects: &Snapshot, places: &Places, set: &Subject, backups: &[&Object]) -> Vec<Step> {
     let repository = repository_for(objects, places, &set.namespace);
-    let schedule = backups.iter().find(|object| {
-        let Ok(SetBackup { spec, .. }) = SetBackup::of(object) else { return false };
-        spec.schedule.is_some() && (spec.repository.is_some() || repository.is_none())
-    });
     let mut all = Vec::new();
     let target = Target::new(target::SET, &set.namespace, &set.name);
-    match schedule {
+    match schedule_among(backups, repository.is_some()) {
         None if has_wider_schedule(objects, &target) => {}
         None => all.push(protect(&Protection { target, repository })),
         Some(schedule) => all.extend(follow_up(set, schedule, backups)),
@@ -190,6 +192,11 @@ pub fn of_set(objects: &Snapshot, places: &Places, set: &Subject, backups: &[&Ob
         all.push(add_repository(set));
     }
     all
+}
+
+fn schedule_among<'a>(backups: &[&'a Object], needs_repository: bool) -> Option<&'a Object> {
+    let suits = |spec: BackupSpec| spec.schedule.is_some() && (spec.repository.is_some() || !needs_repository);
+    backups.iter().copied().find(|object| BackupSpec::of(object).is_ok_and(suits))
 }
 
 fn creation(protection: &Protection, body: Value) -> Write {
@@ -214,12 +221,15 @@ fn protect(protection: &Protection) -> Step {
     }
 }
 
-/// What is left to do for a set that has a schedule.
+/// What is left to do for an application that has a schedule.
 fn follow_up(set: &Subject, schedule: &Object, backups: &[&Object]) -> Option<Step> {
     let namespace = &set.namespace;
     let SetBackup { spec, status } = SetBackup::of(schedule).ok()?;
-    let protection =
-        Protection { target: Target::new(target::SET, namespace, &set.name), repository: spec.repository.as_deref() };
+    let protection = Protection {
+        target: stead_planner::application::of_backup(&spec, namespace)?,
+        repository: spec.repository.as_deref(),
+    };
+    let application = &protection.target.name;
     if status.phase == Phase::Suspended || status.conditions.why_not(HEALTHY).is_some() {
         let command = format!("kubectl -n {namespace} describe setbackup {}", schedule.key.name);
         return Some(advice(set, "The schedule takes no backups at present.", command));
@@ -236,13 +246,14 @@ fn follow_up(set: &Subject, schedule: &Object, backups: &[&Object]) -> Option<St
     if (is_given_up || !has_copy_against(set, hazard)) && spec.ordinal.is_none() {
         return Some(Step {
             verb: "Back up".into(),
-            subject: set.name.clone(),
-            effect: format!("Backs {} up now, without waiting for its schedule.", set.name),
+            subject: application.clone(),
+            effect: format!("Backs {application} up now, without waiting for its schedule."),
             command: format!("stead backup {}", protection.target.arguments()),
             writes: vec![creation(&protection, protection.backup())],
         });
     }
-    if set.proof.is_some() && set.drill_failure.is_none() {
+    let needs_no_drill = set.proof.is_some() || spec.drill.is_none() && !protection.has_drills();
+    if needs_no_drill && set.drill_failure.is_none() {
         return None;
     }
     // The result on a schedule outlasts the backup that it has tried.
@@ -253,7 +264,7 @@ fn follow_up(set: &Subject, schedule: &Object, backups: &[&Object]) -> Option<St
     let version = tried.value()["metadata"]["resourceVersion"].clone();
     Some(Step {
         verb: "Drill".into(),
-        subject: set.name.clone(),
+        subject: application.clone(),
         effect: "Tries the newest backup by restoring it into a sandbox that is then removed.".into(),
         command: format!("stead drill setbackup/{name} -n {namespace}"),
         writes: vec![annotation(format!("{}/{name}", protection.collection()), DRILL_REQUEST, version.as_str()?)],

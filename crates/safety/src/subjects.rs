@@ -9,8 +9,9 @@ use stead_json::Value;
 use stead_kinds::persistentvolume::is_reserved_for;
 use stead_kinds::stead::drill::DrillPhase;
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, SetBackup};
+use stead_planner::application;
 use stead_planner::claims::{KINDS, claims_in, name_of};
-use stead_planner::{application, target};
+use stead_planner::target::{self, Target};
 use stead_store::Snapshot;
 
 use crate::buckets::Places;
@@ -46,11 +47,22 @@ fn of_namespace(
         kind: kind.into(),
         namespace: namespace.into(),
         name: name.into(),
+        application: None,
         verdicts: Vec::new(),
         claims: Vec::new(),
         proof: None,
         drill_failure: None,
         steps: Vec::new(),
+    };
+    let mut backups: BTreeMap<Target, Vec<&Object>> = BTreeMap::new();
+    for backup in objects.list(SET_BACKUP, namespace) {
+        if let Some(scope) = BackupSpec::of(backup).ok().and_then(|spec| application::of_backup(&spec, namespace)) {
+            backups.entry(scope).or_default().push(backup);
+        }
+    }
+    let backups_of = |role: &stead_planner::claims::Claim| -> Vec<&Object> {
+        let scopes = [&role.application].into_iter().chain(&role.owners);
+        scopes.filter_map(|scope| backups.get(scope)).flatten().copied().collect()
     };
     let mut sets: BTreeMap<&str, Subject> = BTreeMap::new();
     let mut others = Vec::new();
@@ -80,31 +92,62 @@ fn of_namespace(
             let verdicts = answer.verdicts.clone();
             let mut subject =
                 Subject { verdicts, claims: vec![answer], steps, ..new("PersistentVolumeClaim", &claim.key.name) };
-            subject.steps.extend(steps::of_lone_claim(objects, places, &subject, claim, &facts, &role.application));
+            let mut own = Vec::new();
+            if !role.is_spare && ![target::SET, target::CLAIM].contains(&role.application.kind.as_str()) {
+                own = backups_of(role);
+                subject.application = Some(role.whole().to_string());
+                add_drills(&mut subject, &own);
+            }
+            subject.steps.extend(steps::of_lone_claim(objects, places, &subject, claim, &facts, role.whole(), &own));
             others.push(subject);
         }
     }
-    let mut backups: BTreeMap<String, Vec<&Object>> = BTreeMap::new();
-    for backup in objects.list(SET_BACKUP, namespace) {
-        if let Ok(SetBackup { spec, .. }) = SetBackup::of(backup) {
-            backups.entry(spec.stateful_set).or_default().push(backup);
-        }
-    }
     for set in sets.values_mut() {
-        sum_up(objects, places, set, &backups.remove(&set.name).unwrap_or_default());
+        let role = &claims[&format!("{namespace}/{}", set.claims[0].name)];
+        let own = backups_of(role);
+        sum_up(set);
+        add_drills(set, &own);
+        let first = steps::of_set(objects, places, set, &own);
+        set.steps.splice(..0, first);
     }
     sets.into_values().chain(others).collect()
 }
 
-fn sum_up(objects: &Snapshot, places: &Places, set: &mut Subject, backups: &[&Object]) {
-    for index in 0..Hazard::ALL.len() {
-        let of_claims = set.claims.iter().map(|claim| &claim.verdicts[index]);
-        set.verdicts.extend(of_claims.min_by_key(|verdict| (verdict.outcome, verdict.as_of)).cloned());
+/// Joins the claims of each application into one subject, whose kind is that of [`Subject::application`].
+pub fn by_application(subjects: Vec<Subject>) -> Vec<Subject> {
+    let mut joined: Vec<Subject> = Vec::new();
+    let mut positions: BTreeMap<Target, usize> = BTreeMap::new();
+    for mut subject in subjects {
+        let Some(target) = subject.application.as_ref().and_then(|text| Target::parse(text, &subject.namespace)) else {
+            joined.push(subject);
+            continue;
+        };
+        let position = *positions.entry(target.clone()).or_insert(joined.len());
+        let Some(whole) = joined.get_mut(position) else {
+            joined.push(Subject { kind: target.kind, name: target.name, ..subject });
+            continue;
+        };
+        subject.steps.retain(|step| whole.steps.iter().all(|known| known.command != step.command));
+        whole.steps.extend(subject.steps);
+        whole.claims.extend(subject.claims);
+        whole.proof = subject.proof.and(whole.proof.take());
+        whole.drill_failure = whole.drill_failure.take().or(subject.drill_failure);
     }
-    set.proof = proof(backups);
-    set.drill_failure = backups.iter().rev().find_map(|backup| failure_since(backup, set.proof.as_ref()));
-    let first = steps::of_set(objects, places, set, backups);
-    set.steps.splice(..0, first);
+    joined.iter_mut().for_each(sum_up);
+    joined
+}
+
+fn sum_up(subject: &mut Subject) {
+    subject.verdicts.clear();
+    for index in 0..Hazard::ALL.len() {
+        let of_claims = subject.claims.iter().map(|claim| &claim.verdicts[index]);
+        subject.verdicts.extend(of_claims.min_by_key(|verdict| (verdict.outcome, verdict.as_of)).cloned());
+    }
+}
+
+fn add_drills(subject: &mut Subject, backups: &[&Object]) {
+    subject.proof = proof(backups);
+    subject.drill_failure = backups.iter().rev().find_map(|backup| failure_since(backup, subject.proof.as_ref()));
 }
 
 fn failure_since(backup: &Object, proof: Option<&Proof>) -> Option<String> {

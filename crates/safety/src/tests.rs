@@ -300,3 +300,30 @@ fn nothing_is_promised_of_a_claim_that_its_pod_passes_by() {
     change(world, STATEFUL_SET, "db", json!({"spec": {"template": {"spec": {"containers": [main]}}}}));
     assert_eq!(set(world).verdicts[0].why, "PGDATA is on no volume");
 }
+
+#[test]
+fn an_operators_claims_show_the_drills_of_their_resource() {
+    let world = &mut world();
+    change(world, STATEFUL_SET, "db", json!({"spec": {"volumeClaimTemplates": []}}));
+    let owner = json!({"apiVersion": "a.b/v1", "kind": "Cluster", "name": "pg", "uid": "pg"});
+    for name in ["data-db-0", "data-db-1"] {
+        change(world, CLAIM, name, json!({"metadata": {"ownerReferences": [owner]}}));
+    }
+    change(world, REPOSITORY, "own", json!({"spec": {"url": "s3://b"}}));
+    let whole = |world: &World| crate::by_application(assess(world.store.snapshot(), "", at(900), &|_| None)).remove(0);
+    let step = |world: &World| whole(world).steps.into_iter().find(|step| step.verb != "Follow").unwrap();
+    assert_eq!(whole(world).claims.len(), 2);
+    assert_eq!(step(world).command, "stead protect cluster/pg -n default --to own");
+    let schedule = step(world).writes[0].body.clone();
+    change(world, SET_BACKUP, "cluster-pg-own", schedule);
+    assert_eq!(step(world).command, "stead backup cluster/pg -n default");
+    change(world, SET_BACKUP, "cluster-pg-own", json!({"status": {"lastProvenRestoreTime": at(200)}}));
+    assert_eq!(whole(world).proof.unwrap().time, at(200));
+    change(
+        world,
+        SET_BACKUP,
+        "cluster-pg-own",
+        json!({"status": {"drillError": "no", "drill": {"startTime": at(300)}}}),
+    );
+    assert_eq!(set(world).drill_failure.unwrap(), "no");
+}

@@ -1,4 +1,5 @@
 //! `/-/safety?namespace=…`: what the sets and claims survive, for users who may list them and their backups.
+//! With `by=application`, the claims of a Deployment or of a custom resource are one item.
 
 use std::sync::Arc;
 
@@ -20,6 +21,7 @@ pub async fn serve(server: &Arc<Server>, request: &Request) -> Result<Value, Sta
     for kind in [CLAIM, STATEFUL_SET, SET_BACKUP] {
         may_list(kind, &namespace)?;
     }
+    let is_by_application = request.options.param("by") == Some("application");
     let sees_nodes = may_list(NODE, "").is_ok();
     server.fills.refresh().await;
     let _turn = server.fairness.encoding.acquire().await;
@@ -30,7 +32,7 @@ pub async fn serve(server: &Arc<Server>, request: &Request) -> Result<Value, Sta
             server.fills.of_claim(claim)
         });
         json!(Safety {
-            items,
+            items: if is_by_application { stead_safety::by_application(items) } else { items },
             disks: sees_nodes.then(|| server.fills.disks()),
             named_disks: sees_nodes.then(|| server.fills.named_disks()),
             syncs: server.fills.syncs(&namespace),
