@@ -32,6 +32,8 @@ export interface Subject {
   kind: string;
   namespace: string;
   name: string;
+  /** Such as `cluster/db`, unless this is a StatefulSet or a single claim. */
+  application?: string;
   verdicts: Verdict[];
   claims: { name: string; nodes?: string[]; fill?: Fill }[];
   proof?: { time: string; restoreSeconds?: number; lacksCheck?: boolean };
@@ -49,7 +51,7 @@ export interface Safety {
 }
 
 export function useSafety(namespace: string): { safety?: Safety; error?: string } {
-  const url = `/-/safety?${new URLSearchParams({ namespace })}`;
+  const url = `/-/safety?${new URLSearchParams({ namespace, by: "application" })}`;
   // Polling hides failures, so the first answer tells of missing rights.
   const first = useLoaded<Safety>(() => request(url), [url]);
   const polled = usePolled<Record<string, Safety>>(url, 3, {}, (answer) => ({ [url]: answer }))[url];

@@ -108,6 +108,44 @@ test("the page Data leads from an unprotected set to a drilled backup", async (t
   sh("while kubectl get namespaces | grep drill-; do sleep 0.2; done");
 });
 
+test("an operator's pods and claims are one application", async (t) => {
+  const { page } = await open(t);
+  const create = (object) => sh("kubectl create -f - -o jsonpath={.metadata.uid}", JSON.stringify(object));
+  const version = { name: "v1", served: true, storage: true, schema: { openAPIV3Schema: { type: "object" } } };
+  create({
+    apiVersion: "apiextensions.k8s.io/v1",
+    kind: "CustomResourceDefinition",
+    metadata: { name: "fleets.example.com" },
+    spec: {
+      group: "example.com",
+      scope: "Namespaced",
+      names: { kind: "Fleet", plural: "fleets" },
+      versions: [version],
+    },
+  });
+  sh("kubectl wait crd/fleets.example.com --for condition=Established");
+  const type = { apiVersion: "example.com/v1", kind: "Fleet" };
+  const uid = create({ ...type, metadata: { name: "pg" } });
+  for (const name of ["pg-1", "pg-2"]) {
+    const metadata = { name, ownerReferences: [{ ...type, name: "pg", uid, controller: true }] };
+    const spec = { accessModes: ["ReadWriteOnce"], resources: { requests: { storage: "1Gi" } } };
+    create({ apiVersion: "v1", kind: "PersistentVolumeClaim", metadata, spec });
+    const containers = [{ name: "main", image: "box:1", command: ["sleep", "999"] }];
+    const volumes = [{ name: "data", persistentVolumeClaim: { claimName: name } }];
+    create({
+      apiVersion: "v1",
+      kind: "Pod",
+      metadata,
+      spec: { containers, volumes, terminationGracePeriodSeconds: 0 },
+    });
+  }
+  const fleet = page.getByRole("region", { name: "Fleet default/pg" });
+  await sees(fleet, "2 of 2 ready");
+  await follow(page, /^Data$/);
+  for (const text of ["fleet/pg", "No restore proven", "pg-1", "pg-2"]) await sees(fleet, text);
+  sh("kubectl delete fleet pg --cascade=foreground && kubectl delete crd fleets.example.com");
+});
+
 test("a Deployment's finding leads to its pod, and the Deployment is rolled back", async (t) => {
   const { page } = await open(t);
   sh("kubectl create deployment front --image box:1 --replicas 0 -- no-such-program");

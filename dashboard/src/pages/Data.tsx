@@ -39,7 +39,7 @@ export function Data({ namespace }: Parameters) {
   const backups = useLive(path(STEAD, "setbackups", namespace));
   const status = usePolled<any>("/-/status", 5, undefined, (answer) => answer);
   const [shown, setShown] = useState(AT_ONCE);
-  const bySet = Map.groupBy(backups.items, (one) => `StatefulSet ${one.metadata.namespace}/${one.spec.statefulSet}`);
+  const bySet = Map.groupBy(backups.items, titleOfSource);
   return (
     <>
       <h1>Data</h1>
@@ -57,7 +57,7 @@ export function Data({ namespace }: Parameters) {
               ([title, own]) =>
                 own.some((one) => !one.spec.schedule) &&
                 !safety.items.some((subject) => titleOf(subject) === title) && (
-                  <Card key={title} title={`${title} (gone or stopped)`}>
+                  <Card key={title} title={own[0].spec.statefulSet ? `${title} (gone or stopped)` : title}>
                     <Timeline backups={own} />
                   </Card>
                 ),
@@ -101,6 +101,11 @@ function Summary({ all }: { all: Subject[] }) {
 
 const titleOf = ({ kind, namespace, name }: Subject): string => `${kind} ${namespace}/${name}`;
 
+function titleOfSource({ metadata, spec }: Item): string {
+  const [kind, name] = spec.application?.split("/") ?? ["StatefulSet", spec.statefulSet];
+  return `${kind} ${metadata.namespace}/${name}`;
+}
+
 function proofOf({ proof }: Subject): [string, Tone] {
   if (!proof) return ["No restore proven", "none"];
   const took = typeof proof.restoreSeconds === "number" ? `, in ${span(proof.restoreSeconds)}` : "";
@@ -114,12 +119,14 @@ function Answer({ subject, backups }: { subject: Subject; backups: Item[] }) {
     <section class="card" aria-label={titleOf(subject)}>
       <div class="bar">
         <h2>
-          <a href={isSet ? linkTo(APPS, "statefulsets", subject) : linkTo(CORE, CLAIMS, subject)}>{subject.name}</a>
+          {subject.application ?? (
+            <a href={isSet ? linkTo(APPS, "statefulsets", subject) : linkTo(CORE, CLAIMS, subject)}>{subject.name}</a>
+          )}
         </h2>
         <span class="quiet">
-          {isSet ? "StatefulSet" : "Claim"} in {subject.namespace}
+          {isSet ? "StatefulSet" : subject.application ? "Application" : "Claim"} in {subject.namespace}
         </span>
-        {isSet && <Badge state={proofOf(subject)} />}
+        {(isSet || subject.application) && <Badge state={proofOf(subject)} />}
       </div>
       <ul class="verdicts">
         {subject.verdicts.map(({ hazard, outcome, asOf, why, command }) => (

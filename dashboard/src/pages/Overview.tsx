@@ -8,6 +8,7 @@ import { age, byName, fullName, newest, newestFirst, nodeState, ownerOf } from "
 import { Actions } from "../parts/Actions";
 import { Badge, Card, Events, Failure } from "../parts/Basics";
 import { Findings, useFindings } from "../parts/Findings";
+import { isOfOperator, OperatorRow } from "../parts/OperatorRow";
 import { SetRow } from "../parts/SetRow";
 import { useSamples } from "../parts/Usage";
 import { Virtual } from "../parts/Virtual";
@@ -24,10 +25,12 @@ export function Overview({ namespace }: { namespace: string }) {
   const [shown, setShown] = useState(SETS_AT_ONCE);
   const byOwner = useMemo(() => Map.groupBy(pods.items, (pod) => ownerOf(pod)?.uid), [pods]);
   const claimsByName = useMemo(() => new Map(claims.items.map((claim) => [fullName(claim), claim])), [claims]);
+  const ofOperators = [...byOwner].filter(([, own]) => isOfOperator(own[0]));
+  const withoutWorkload = [...(byOwner.get(undefined) ?? []), ...ofOperators.slice(0, shown).flatMap(([, own]) => own)];
   // The others are shown with their workloads.
   const others = findings.filter(({ kind, uids }) =>
     kind === "Pod"
-      ? uids.length === 1 && !byOwner.get(undefined)?.some((pod) => pod.metadata.uid === uids[0])
+      ? uids.length === 1 && !withoutWorkload.some((pod) => pod.metadata.uid === uids[0])
       : !/(Set|Job|Deployment|Controller)$/.test(kind),
   );
   return (
@@ -50,8 +53,13 @@ export function Overview({ namespace }: { namespace: string }) {
                   samples={samples}
                 />
               ))}
-          {sets.items.length > shown && (
-            <button onClick={() => setShown(shown + SETS_AT_ONCE)}>Show more of the {sets.items.length} sets</button>
+          {ofOperators.slice(0, shown).map(([uid, own]) => (
+            <OperatorRow key={uid} pods={own} findings={findings} samples={samples} />
+          ))}
+          {Math.max(sets.items.length, ofOperators.length) > shown && (
+            <button onClick={() => setShown(shown + SETS_AT_ONCE)}>
+              Show more of the {sets.items.length + ofOperators.length} sets
+            </button>
           )}
           <Workloads
             namespace={namespace}

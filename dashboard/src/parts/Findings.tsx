@@ -31,7 +31,7 @@ export const useFindings = (query: Record<string, string>): Finding[] =>
 
 let discovered: Promise<Kind[]> | undefined;
 
-function ObjectLink({ kind, namespace, name }: Pick<Finding, "kind" | "namespace" | "name">) {
+export function ObjectLink({ kind, namespace, name }: Pick<Finding, "kind" | "namespace" | "name">) {
   const found = useLoaded(() => (discovered ??= kinds()), []).value?.find((one) => one.kind === kind);
   return (
     <a href={found && linkTo(found.api, found.plural, { namespace, name })}>

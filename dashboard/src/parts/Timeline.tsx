@@ -60,7 +60,9 @@ export function Timeline({ backups }: { backups: Item[] }) {
             .filter(Boolean)
             .join(" · ")}
         </span>
-        {phase === "Ready" && <Actions actions={[restore(chosen), drill(chosen)]} />}
+        {phase === "Ready" && (
+          <Actions actions={chosen.spec.statefulSet ? [restore(chosen), drill(chosen)] : [drill(chosen)]} />
+        )}
       </div>
     </>
   );
