@@ -81,7 +81,7 @@ pub const LONG: Length = Length {
 /// The suites and filters of the ignored tests that a long run adds.
 const LONG_TESTS: [(&str, &[&str]); 6] = [
     ("system", &["kubelet::migration", "lessons_without_root"]),
-    ("system", &["manual::"]),
+    ("system", &["manual::", "examples::one_database"]),
     ("system", &["silence::", "hangs::"]),
     ("system", &["databases::"]),
     ("package", &[]),

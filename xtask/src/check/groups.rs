@@ -121,7 +121,7 @@ pub const ALL: &[Group] = &[
     group(
         "databases",
         "clients::patroni:: clients::postgres:: clients::tutorials:: system::examples:: system::traffic:: system::promises:: \
-         system::sandboxes::",
+         system::sandboxes:: system::databases::",
         &[
             Apt,
             Package("postgresql", "pg_ctlcluster"),
@@ -145,7 +145,7 @@ pub const ALL: &[Group] = &[
     group(
         "MinIO, Prometheus, kuberc",
         "system::repositories::a_spread_set system::repository_model:: system::monitoring:: \
-         system::volume_files::the_preferences system::examples::one_database system::promises::",
+         system::volume_files::the_preferences system::databases:: system::promises::",
         &[Micromamba],
     ),
     Group {

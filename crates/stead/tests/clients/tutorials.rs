@@ -67,6 +67,7 @@ fn mysql(folder: &Path) {
 }
 
 #[test]
+#[ignore = "part of `cargo xtask test --long`"]
 fn zookeeper_keeps_its_quorum_and_its_data() {
     zookeeper(&own_manifests("zookeeper"));
 }

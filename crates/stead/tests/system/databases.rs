@@ -276,7 +276,6 @@ fn go_the_whole_way(recipe: &Recipe) {
 }
 
 #[test]
-#[ignore = "part of `cargo xtask test --long`"]
 fn postgres() {
     go_the_whole_way(&Recipe { name: "postgres", image: "postgres:15", packages: &["postgresql"] });
 }

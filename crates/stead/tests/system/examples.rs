@@ -85,6 +85,7 @@ fn follow_all_of_one_machine(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "part of `cargo xtask test --long`"]
 fn one_database_outlives_its_machines() {
     let site = Site::up("survivor");
     let cluster = &site.cluster;
