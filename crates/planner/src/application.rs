@@ -19,7 +19,7 @@ use stead_kinds::names::{
 use stead_kinds::stead::set_backup::BackupSpec;
 use stead_store::Snapshot;
 
-use crate::claims::{claims_in, key_of, part_of, pod_spec};
+use crate::claims::{Domain, claims_in, key_of, part_of, pod_spec};
 use crate::selection::{Objects, controller, is_built_in, is_schedule};
 use crate::target::Target;
 use crate::{coordination, definitions, list};
@@ -41,17 +41,19 @@ pub fn objects_of(all: &Objects, target: &Target, find: &dyn Fn(&Key) -> Option<
     let own_claims = part_of(&claims, target);
     let mut strangers: BTreeSet<&Target> = claims.values().map(|claim| &claim.application).collect();
     let mut links = Links::default();
+    let mut workloads = BTreeSet::new();
     for (name, claim) in &own_claims {
         links.keys.insert(key_of(name));
         if target.kind != crate::target::CLAIM {
             strangers.remove(&claim.application);
+            workloads.insert(&claim.application);
         }
     }
     let mut left = Vec::new();
     for (key, object) in all.iter().filter(|(key, _)| *key.namespace == *target.namespace) {
         let name = Target::of(object);
         let is_foreign = if key.kind == CLAIM { !links.keys.contains(key) } else { strangers.contains(&name) };
-        if target.contains(&name) {
+        if target.contains(&name) || workloads.contains(&name) {
             links.keys.insert(key.clone());
         } else if is_foreign {
             continue;
@@ -127,6 +129,8 @@ struct Links<'a> {
     releases: BTreeSet<&'a str>,
     pod_labels: Vec<TextMap>,
     selectors: Vec<LabelSelector>,
+    /// Those of operators' headless Services.
+    domains: Vec<LabelSelector>,
 }
 
 pub(crate) fn labels_of(object: &Value) -> TextMap {
@@ -160,6 +164,7 @@ impl<'a> Links<'a> {
         self.uids.extend(object["metadata"]["uid"].as_str());
         self.owner_uids.extend(owner_uids(object));
         self.releases.extend(release_of(object));
+        self.domains.extend(Domain::of(key, object).map(|domain| domain.members));
         let mut name = |kind: KindName, name: &str| {
             self.keys.insert(Key::new(kind, if kind == REPOSITORY { "" } else { &key.namespace }, name));
         };
@@ -225,7 +230,7 @@ impl<'a> Links<'a> {
                 let subject = BackupSpec::of_value(object).ok().and_then(|spec| of_backup(&spec, &key.namespace));
                 subject.is_some_and(|subject| self.names.contains(&subject))
             }
-            _ => false,
+            _ => !is_built_in(object) && self.domains.iter().any(|members| members.matches(&labels_of(object))),
         }
     }
 

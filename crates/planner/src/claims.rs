@@ -118,13 +118,13 @@ pub fn claims_in(objects: &Objects) -> Claims {
 
 /// A headless Service of a custom resource. An operator may tie several groups of pods and their claims to that
 /// resource only by the labels that this Service selects.
-struct Domain<'a> {
+pub(crate) struct Domain<'a> {
     service: &'a Key,
-    members: LabelSelector,
+    pub members: LabelSelector,
 }
 
 impl<'a> Domain<'a> {
-    fn of(key: &'a Key, object: &Value) -> Option<Domain<'a>> {
+    pub fn of(key: &'a Key, object: &Value) -> Option<Domain<'a>> {
         let selector = &object["spec"]["selector"];
         let is_headless = key.kind == SERVICE && object["spec"]["clusterIP"] == "None";
         if !is_headless || is_built_in(owner_of(object)?) || selector.as_object()?.is_empty() {

@@ -89,7 +89,13 @@ fn the_claim_of_a_reserved_ordinal_is_spare() {
 fn a_resource_has_the_members_of_its_headless_service_also_while_their_pods_are_away() {
     let mut all = namespace();
     let pod = Key::new(POD, "shop", "pg-1");
-    for key in [&pod, &key_of("shop/pg-1"), &key_of("shop/pg-1-wal")] {
+    let pool = Key::new("clusters.a.b", "shop", "pg");
+    let metadata = json!({"namespace": "shop", "name": "f", "uid": "f"});
+    all.insert(
+        Key::new("fleets.a.b", "shop", "f"),
+        json!({"apiVersion": "a.b/v1", "kind": "Fleet", "metadata": metadata}),
+    );
+    for key in [&pod, &pool, &key_of("shop/pg-1"), &key_of("shop/pg-1-wal")] {
         all.get_mut(key).unwrap()["metadata"]["labels"] = json!({"fleet": "f"});
     }
     let owner = json!({"apiVersion": "a.b/v1", "kind": "Fleet", "name": "f", "uid": "f"});
@@ -100,6 +106,7 @@ fn a_resource_has_the_members_of_its_headless_service_also_while_their_pods_are_
         let claims = part_of(&claims_in(&all), &fleet);
         assert_eq!(Vec::from_iter(claims.keys()), ["shop/pg-1", "shop/pg-1-wal"]);
         assert_eq!(*claims["shop/pg-1"].whole(), fleet);
+        assert!(objects_of(&all, &fleet, &|_| None).contains_key(&pool));
         all.remove(&pod);
     }
 }
