@@ -222,7 +222,8 @@ impl<'a> Part<'a> {
             !FIRST.contains(&kind) && kind != CLAIM && !is_copy(kind, object) && !apart::is_separation(kind, object)
         };
         let mut others: Vec<_> = self.objects.iter().filter(|(key, object)| is_other(key.kind, object)).collect();
-        others.sort_by_key(|(key, _)| depths[key]);
+        // An operator that misses a Service makes another, with a new address.
+        others.sort_by_key(|(key, _)| (key.kind != SERVICE, depths[key]));
         refused += report(others, create);
         refused += report(backup.objects.iter().filter(|(key, _)| *key.namespace == *namespace), |key, object| {
             Ok(owners.adopt(key, object)?.then(|| "lacks an owner that it had, which does not exist".into()))
