@@ -11,7 +11,7 @@ use stead_kinds::persistentvolume::exclusions::Exclusions;
 use stead_kinds::stead::repository::BackupRepository;
 use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
 use stead_planner::claims::name_of;
-use stead_planner::point::{Extent, Form, HOOK_FAILED_AT, Place, Point};
+use stead_planner::point::{Extent, Form, HOOK_FAILED_AT, Place, Point, RESTORED_FROM};
 use stead_store::Snapshot;
 
 use crate::buckets::Places;
@@ -30,6 +30,9 @@ pub fn in_namespace(objects: &Snapshot, namespace: &str, places: &Places, now: T
         }
     }
     points.extend(of_cluster(objects, namespace, places));
+    if !places.is_empty() {
+        points.extend(of_restores(objects, namespace));
+    }
     points.iter_mut().for_each(|point| point.check_date(now));
     points
 }
@@ -41,6 +44,21 @@ fn of_set(object: &Object, places: &Places) -> Option<Point> {
         point.place = *places.get(repository.as_str())?;
     }
     Some(point)
+}
+
+/// The backups that claims were restored from, and whose SetBackups went with the namespace or the cluster.
+fn of_restores(objects: &Snapshot, namespace: &str) -> Vec<Point> {
+    let mut points = BTreeMap::<&str, Point>::new();
+    for claim in objects.list(CLAIM, namespace) {
+        if let Some((name, time)) = claim.meta.annotation(RESTORED_FROM).and_then(|text| text.split_once(' '))
+            && let Ok(time) = time.parse()
+            && objects.find(SET_BACKUP, namespace, name).is_none()
+        {
+            let new = || Point { name: name.into(), time, place: Place::Unwatched, ..Point::default() };
+            points.entry(name).or_insert_with(new).held.insert(name_of(&claim.key), Extent::Whole);
+        }
+    }
+    points.into_values().collect()
 }
 
 /// Each volume records the time of its last backup of the cluster, and each repository that of its schedule's last.

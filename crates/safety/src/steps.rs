@@ -243,7 +243,8 @@ fn follow_up(set: &Subject, schedule: &Object, backups: &[&Object]) -> Option<St
     }
     let hazard = if spec.repository.is_some() { Hazard::LostSite } else { Hazard::Delete };
     let is_given_up = set.verdicts.iter().any(|verdict| verdict.why.ends_with(&Doubt::Undone.to_string()));
-    if (is_given_up || !has_copy_against(set, hazard)) && spec.ordinal.is_none() {
+    let has_own = backups.iter().any(|backup| Phase::of(backup) == Phase::Ready);
+    if (is_given_up || !has_own || !has_copy_against(set, hazard)) && spec.ordinal.is_none() {
         return Some(Step {
             verb: "Back up".into(),
             subject: application.clone(),

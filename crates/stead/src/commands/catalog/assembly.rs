@@ -301,6 +301,10 @@ impl<'a> Assembly<'a> {
         if needs_hook {
             claim["metadata"]["annotations"][resumption::RESUMED] = json!(resumption::DUE);
         }
+        if entry.repository().is_some() {
+            claim["metadata"]["annotations"][stead_planner::point::RESTORED_FROM] =
+                json!(format!("{} {}", point.name, point.time));
+        }
         let mut history = self.claims[name].history.clone();
         if !is_store {
             history = history.with(Restore { to: point.time, at: stead_io::clock::now(), left: None });

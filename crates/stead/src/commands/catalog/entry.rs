@@ -146,7 +146,7 @@ impl Holder {
     /// Makes the directory `record`. For a backup of the cluster, it has the objects, the keys and the settings.
     pub fn unpack_record(&self, record: &Path) -> Result<()> {
         let Holder::Archive(file) = self else {
-            return self.read(vec![Member { name: RECORD.into(), path: record.into(), stamps: None }]);
+            return self.read(vec![Member { name: RECORD.into(), path: record.into() }]);
         };
         fs::create_dir(record)?;
         during("reading the backup", |_| Archive::open(file, None, Some(record))?.read_volumes(|_| Ok(None)))
