@@ -91,6 +91,20 @@ fn set_of<'a>(view: &View<'a>, pod: &Object) -> Option<&'a Arc<Object>> {
     facts::is_controlled_by(pod, &set.meta.uid).then_some(set)
 }
 
+/// The budgets of a pod that allow no eviction now.
+fn exhausted_budgets<'a>(view: &View<'a>, pod: &Object) -> Vec<&'a Object> {
+    let mut all = Vec::new();
+    let budgets = view.index.selectors.of(DISRUPTION_BUDGET, &pod.key.namespace, &pod.meta.labels);
+    for object in budgets.into_iter().filter_map(|key| view.at(key)) {
+        let budget = object.view::<PodDisruptionBudget>();
+        let allowed = budget.status.as_ref().and_then(|status| status.disruptions_allowed).unwrap_or(0);
+        if allowed <= 0 && facts::selector::selector_of(object).matches(&pod.meta.labels) {
+            all.push(&**object);
+        }
+    }
+    all
+}
+
 /// A pod that may be moved to spread its set.
 pub(super) struct Replica<'a> {
     pod: &'a Arc<Object>,
@@ -111,6 +125,13 @@ impl<'a> Replica<'a> {
         let options = set.map(|set| Options::of(&set.view())).unwrap_or_default();
         if options.leader.as_ref().is_some_and(|leader| leader.matches(&pod.meta.labels)) {
             return Err(format!("pod {} is the leader", pod.key.name));
+        }
+        // An operator guards its primary in this way, so waiting would not help.
+        let is_of_one_pod = |budget: &&Object| {
+            budget.view::<PodDisruptionBudget>().status.as_ref().is_some_and(|status| status.expected_pods == Some(1))
+        };
+        if let Some(budget) = exhausted_budgets(view, pod).into_iter().find(is_of_one_pod) {
+            return Err(format!("the disruption budget {} guards pod {} alone", budget.key.name, pod.key.name));
         }
         Ok(Replica { pod, owner: &owner.uid, set, options })
     }
@@ -150,16 +171,8 @@ impl<'a> Replica<'a> {
                 return Some(format!("pod {} has not been ready for {seconds} seconds", pod.key.name));
             }
         }
-        let budgets = view.index.selectors.of(DISRUPTION_BUDGET, &self.pod.key.namespace, &self.pod.meta.labels);
-        for object in budgets.into_iter().filter_map(|key| view.at(key)) {
-            let budget = object.view::<PodDisruptionBudget>();
-            let selector = facts::selector::selector_of(object);
-            let allowed = budget.status.as_ref().and_then(|status| status.disruptions_allowed).unwrap_or(0);
-            if allowed <= 0 && selector.matches(&self.pod.meta.labels) {
-                return Some(format!("the disruption budget {} allows no eviction", object.key.name));
-            }
-        }
-        None
+        let budget = exhausted_budgets(view, self.pod).pop()?;
+        Some(format!("the disruption budget {} allows no eviction", budget.key.name))
     }
 
     /// Names another replica whose move has begun and whose successor has no node yet.

@@ -124,3 +124,16 @@ fn the_pods_of_an_operator_are_spread_like_those_of_a_set() {
     }
     assert_eq!(nodes_in_use(&site), 3, "{:?}", site.moves());
 }
+
+#[test]
+fn a_pod_with_a_budget_of_its_own_keeps_no_other_waiting() {
+    let mut site = gathered(parallel(3));
+    let spec = json!({"minAvailable": 1, "selector": {"matchLabels": {"statefulset.kubernetes.io/pod-name": "web-2"}}});
+    site.world.create(BUDGETS, json!({"metadata": {"name": "primary"}, "spec": spec}));
+    site.uncordon("a");
+    site.run(5);
+    let spec = json!({"namespace": "default", "claim": "data-web-2", "rebalance": true});
+    site.world.create(MOVES, json!({"metadata": {"name": "web-2"}, "spec": spec}));
+    site.run(5);
+    assert_eq!(site.moves()["web-2"].phase, Phase::Skipped);
+}
