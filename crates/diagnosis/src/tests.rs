@@ -242,6 +242,8 @@ fn a_backup_of_velero_that_counts_on_snapshots_is_empty() {
     }
     let later = "{metadata: {name: later, creationTimestamp: THEN}, spec: {defaultVolumesToFsBackup: true}, status: {phase: Completed}}";
     assert_eq!(findings(&[(VOLUME, &volume), (velero::BACKUP, &backup("")), (velero::BACKUP, later)]), "");
+    let of_other = later.replace("spec: {", "spec: {includedNamespaces: [wiki], ");
+    assert_ne!(findings(&[(VOLUME, &volume), (velero::BACKUP, &backup("")), (velero::BACKUP, &of_other)]), "");
 }
 
 #[test]
