@@ -63,7 +63,20 @@ pub fn run(asked: &Protect) -> Result<()> {
     check_targets(client, &protection)?;
     let schedule = write_schedule(asked, &protection)?;
     let name = schedule["metadata"]["name"].as_str().unwrap_or_default();
+    let absent = if asked.check.is_some() {
+        absent_operators(client, &protection.target).unwrap_or_default()
+    } else {
+        Vec::new()
+    };
     start_first_backup(data_dir, &protection, &schedule)?;
+    for remark in absent {
+        tell!("Its drills fail while {remark}. Then run `stead drill {}`.", protection.target.arguments());
+    }
+    if asked.prepare.is_some() {
+        tell!(
+            "Whoever may view the namespace can read these commands, so have them take keys from a Secret of the pod."
+        );
+    }
     let times = json!(BackupSpec::of_value(&schedule)?.schedule);
     tell!("SetBackup {name} backs {set} up at {times} (UTC). `stead status` says what {set} survives.");
     let objects = objects_of(
@@ -78,6 +91,14 @@ pub fn run(asked: &Protect) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// Without its operator, nothing would start the pods of a custom resource in a sandbox.
+fn absent_operators(client: Client, target: &Target) -> Result<Vec<String>> {
+    let objects = application_objects(client, target)?;
+    let mut claims = part_of(&claims_in(&objects), target);
+    claims.retain(|_, claim| !claim.application.has_built_in_kind());
+    Ok(super::sandbox::operator::Operators::of(Some(client), &objects, &claims)?.absent)
 }
 
 fn protect_cluster(asked: &Protect, name: &str) -> Result<()> {

@@ -80,14 +80,11 @@ pub fn run(mut asked: Restore, guard: Guard) -> Result<()> {
             || asked.keep_volumes;
         ensure!(!has_others, "these flags need an archive or a repository in place of {text}");
         let target = arguments::target(text, asked.namespace.as_deref(), &asked.cluster.data_dir)?;
-        let is_surely_meant = target.has_built_in_kind();
-        return application::run(&asked, target).map_err(|error| {
-            if is_surely_meant {
-                error
-            } else {
-                error.context(format!("{text} is no file, so it counts as an application"))
-            }
-        });
+        ensure!(
+            target.has_built_in_kind() || stead_client::Client::new(&asked.cluster.data_dir).is_up(),
+            "{text} is no file, and no cluster is up that could have such an application"
+        );
+        return application::run(&asked, target);
     }
     ensure!(
         before.is_none() && from.is_none() && !(asked.yes || asked.dry_run || asked.no_undo),
@@ -271,8 +268,7 @@ impl Unpacked<'_> {
                 (None, _) => drop(others.insert(home)),
                 (Some(node), None) => {
                     let place = self.place(node, &volume.name)?;
-                    members
-                        .extend(place.map(|path| (&volume.name, Member { name: member.clone(), path, stamps: None })));
+                    members.extend(place.map(|path| (&volume.name, Member { name: member.clone(), path })));
                 }
                 (Some(_), Some(path)) => {
                     self.changes.places.insert(volume.name.clone(), path.clone());

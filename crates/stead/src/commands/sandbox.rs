@@ -6,7 +6,7 @@ mod data;
 pub mod drill;
 mod filling;
 mod objects;
-mod operator;
+pub mod operator;
 pub mod removal;
 mod source;
 pub mod warden;

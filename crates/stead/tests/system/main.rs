@@ -76,6 +76,7 @@ mod node_settings;
 mod noderights;
 mod nodes;
 mod oidc;
+mod operators;
 mod other_machines;
 mod own_etcd;
 mod paths;

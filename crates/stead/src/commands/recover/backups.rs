@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use stead_cli::flags::Recover;
 use stead_client::Client;
-use stead_planner::claims::Claims;
+use stead_planner::claims::{Claims, key_of};
 use stead_planner::plan::plan;
 use stead_recovery::findings::{Saved, Volume, VolumeKind};
 
@@ -108,11 +108,13 @@ pub fn choose(
         if claims.iter().any(|(name, other)| {
             other.application == own.application && other.group != own.group && !other.is_spare && !lost.contains(name)
         }) {
-            let application = own.application.arguments();
+            let application = own.whole().arguments();
+            let of_pod = claims.iter().filter(|(_, claim)| claim.group == own.group);
+            let names = Vec::from_iter(of_pod.map(|(name, _)| key_of(name).name.to_string())).join(" ");
             remarks.push(format!(
-                "the other replicas of {application} keep their newer data. If the restored one cannot catch up with them, \
-                 as in etcd, replace that member by the program's own means; `stead restore {application}` takes all back"
-            ));
+"the other replicas of {application} keep their newer data, and the restored one may fail to catch up with them. \
+                 If they have all data and fill an empty member, run `kubectl -n {} delete pvc {names} --wait=false` and \
+                 delete its pod instead; `stead restore {application}` takes all back", own.application.namespace));
         }
     }
     remarks.dedup();

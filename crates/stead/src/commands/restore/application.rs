@@ -149,7 +149,11 @@ impl<'a> Work<'a> {
             let named = backup.as_ref().map(|name| format!(" {name}")).unwrap_or_default();
             let age = before.map(|time| format!(" from before {time}")).unwrap_or_default();
             let remarks: String = work.remarks.iter().map(|remark| format!("\n  {remark}")).collect();
-            bail!("no backup{named}{age} has data of {}; `stead backups` lists all{remarks}", target.arguments());
+            let as_file = if target.has_built_in_kind() { "" } else { ", and no file has that name" };
+            bail!(
+                "no backup{named}{age} has data of {}{as_file}; `stead backups` lists all{remarks}",
+                target.arguments()
+            );
         }
         Ok(work)
     }

@@ -138,7 +138,7 @@ impl ClaimData {
                 Ok(())
             }
             Reader::Repository { access, backup } => {
-                let member = Member { name: self.member, path: to.into(), stamps: None };
+                let member = Member { name: self.member, path: to.into() };
                 let task = match paths {
                     [] => Task::Restore { backup, members: vec![member] },
                     _ => Task::Extract { backup, member, paths: paths.to_vec() },

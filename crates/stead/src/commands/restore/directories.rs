@@ -119,7 +119,7 @@ impl<'a> Directories<'a> {
         let mut members = statics.members()?;
         for volume in provisioned {
             let path = self.place(&manifest::member(volume.home().unwrap_or_default(), &volume.name))?;
-            members.push(Member { name: volume.member.unwrap_or_default(), path, stamps: None });
+            members.push(Member { name: volume.member.unwrap_or_default(), path });
         }
         archive.read(members)?;
         statics.finish()

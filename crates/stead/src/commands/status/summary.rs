@@ -41,12 +41,13 @@ pub(super) fn picture(client: Client, own: &Status, width: usize) -> Result<Pict
         own.uptime
     )];
     let mut notes = Vec::from_iter(pause::paused(own).map(|paused| format!("paused: {paused}")));
-    notes.extend(
-        super::volumes::notable(client.data_dir)?
-            .into_iter()
-            .filter(|(_, state)| problems.iter().all(|told| !told.contains(state)))
-            .map(|(claim, state)| format!("claim {claim}: {state}")),
-    );
+    let mut claims_by_state = BTreeMap::<String, Vec<String>>::new();
+    for (claim, state) in super::volumes::notable(client.data_dir)? {
+        if problems.iter().all(|told| !told.contains(&state)) {
+            claims_by_state.entry(state).or_default().push(claim);
+        }
+    }
+    notes.extend(claims_by_state.iter().map(|(state, claims)| format!("claim {}: {state}", claims.join(", "))));
     let subjects = client.safety()?.items;
     let steps =
         Vec::from_iter(subjects.iter().filter_map(|subject| subject.steps.first()).map(|step| step.command.clone()));

@@ -22,7 +22,16 @@ pub fn notes(client: Client, asked: &Target) -> Result<Vec<Finding>> {
         let Some(target) = application::of_backup(&spec, &asked.namespace) else { continue };
         let own = Target::of(&object);
         let is_named = asked.kind.trim_end_matches('s') == own.kind && asked.name == own.name;
-        if !status.drill.is_running() || !is_named && !asked.contains(&target) {
+        if !is_named && !asked.contains(&target) {
+            continue;
+        }
+        let note = |what: String, next: String| {
+            let Target { namespace, name, .. } = own.clone();
+            Finding { kind: "SetBackup".into(), namespace, name, uids: Vec::new(), what, next, log: None }
+        };
+        if !status.drill.is_running() {
+            let again = format!("remove the cause, and run `stead drill {}`", own.arguments());
+            notes.extend(status.drill_error.map(|why| note(format!("has failed its last drill: {why}"), again)));
             continue;
         }
         let begun = status.drill.start_time.unwrap_or_default();
@@ -31,15 +40,8 @@ pub fn notes(client: Client, asked: &Target) -> Result<Vec<Finding>> {
             _ => "waits for its data or its pods",
         };
         let timeout = SetBackup { spec, status: status.clone() }.drill_spec().timeout();
-        notes.push(Finding {
-            kind: "SetBackup".into(),
-            namespace: own.namespace,
-            name: own.name,
-            uids: Vec::new(),
-            what: format!("has had a drill since {begun:.0}, which {work}"),
-            next: format!("it fails after {timeout} s; if its pods need a step before they are ready, use `stead protect --prepare`"),
-            log: None,
-        });
+        notes.push(note(format!("has had a drill since {begun:.0}, which {work}"),
+format!("it fails after {timeout} s; if its pods need a step before they are ready, use `stead protect --prepare`")));
         match &status.drill.namespace {
             Some(namespace) => notes.extend(in_namespace(client, namespace)?),
             None => notes.extend(in_sandbox(client, &target)?),
@@ -66,7 +68,7 @@ fn in_namespace(client: Client, namespace: &str) -> Result<Vec<Finding>> {
         log::attach(client.data_dir, finding);
         finding.what.insert_str(0, "of the drill ");
         // Its commands would act on the original.
-        finding.next = "correct that in the original, take a backup, and run `stead drill`".into();
+        finding.next = "if that lasts, correct it in the original, take a backup, and run `stead drill`".into();
     }
     Ok(found)
 }
