@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use nlink::netlink::nftables::types::{CtStatus, FibFlags, FibResult};
 use nlink::netlink::nftables::{
-    BaseChain, Chain, CmpOp, CtDirection, CtKey, Expr, Field, FilterHook, LookupExpr, Match, MetaKey, NatHook,
+    BaseChain, Chain, CmpOp, CtDirection, CtKey, CtState, Expr, Field, FilterHook, LookupExpr, Match, MetaKey, NatHook,
     PayloadBase, Priority, Register, Rule, Set, SetKeyType, Value,
 };
 use nlink::netlink::types::route::RouteType;
@@ -99,6 +99,9 @@ impl Base {
         for (name, hook) in self.hooks() {
             steps.push(Step::AddChain(Box::new(self.chain(name).base(hook))));
         }
+        // The first packet of a connection has passed all other rules of this chain.
+        let established = self.rule("filter-forward").match_ct_state(CtState::ESTABLISHED).accept();
+        steps.push(Step::AddRule(Box::new(established)));
         let rules = self.translation_rules();
         let rules =
             rules.into_iter().chain(self.source_rules()).chain(self.other_cluster_rules()).chain(self.guard_rules());
