@@ -217,6 +217,8 @@ impl<'a> Machine<'a> {
             Data::Nothing
         } else if !self.nodes.contains(&node) {
             Data::Elsewhere(format!("it {ELSEWHERE}, node {node}"))
+        } else if workspace::thin_path(&path).is_dir() {
+            Data::LeftOut("it exists only for an upload that is under way".into())
         } else if directory::is_made(object) || path.is_dir() {
             Data::Directory { member, path }
         } else {

@@ -74,8 +74,7 @@ impl StaticVolumes {
     pub fn members(&mut self) -> Result<Vec<Member>> {
         let all: BTreeSet<_> =
             self.manifest.volumes.iter().filter_map(|volume| volume.path.clone().zip(volume.member.clone())).collect();
-        let member =
-            |(_, name): (PathBuf, String)| Ok(self.place(&name)?.map(|path| Member { name, path, stamps: None }));
+        let member = |(_, name): (PathBuf, String)| Ok(self.place(&name)?.map(|path| Member { name, path }));
         all.into_iter().map(member).filter_map(Result::transpose).collect()
     }
 

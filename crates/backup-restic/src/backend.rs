@@ -3,34 +3,45 @@
 //! `rustic_backend` would bring a second HTTP client and a second library for cryptography.
 
 mod bucket;
+pub mod cache;
 mod deadline;
 mod directory;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use rustic_core::{BytesList, FileType, Id};
 
+use self::cache::Cache;
 use crate::access::Location;
 use crate::failure::Kind;
 use crate::parallel;
 
 pub const CONFIG: &str = "config";
 pub const LOCKS: &str = "locks";
-/// Beyond this, each tree takes a request of its own.
+/// Of packs in memory. Beyond this, and without a cache on disk, each tree takes a request of its own.
 const CACHE_BYTES_MAX: usize = 64 << 20;
 const LISTINGS_MAX: usize = 100;
 /// How long an operation on a directory may be without progress.
 pub const STALL_MAX: Duration = Duration::from_secs(120);
 
+#[derive(Debug, PartialEq)]
+struct Listed {
+    /// The last part of its path.
+    name: String,
+    size: u64,
+    /// Changes when the file is written again.
+    version: String,
+}
+
 /// [`Kind::of`] has to know the errors: a missing file must not look like an outage, nor the reverse.
 trait Files: Send + Sync {
-    /// The last parts of the paths at or below this one, with the files' sizes.
-    fn list(&self, path: &str) -> Result<Vec<(String, u64)>>;
+    /// The files at or below this path.
+    fn list(&self, path: &str) -> Result<Vec<Listed>>;
     /// Returns less than the range if the file ends before.
     fn read(&self, path: &str, range: Option<Range<u64>>) -> Result<Vec<u8>>;
     /// The file appears whole and on disk, or not at all.
@@ -42,6 +53,7 @@ trait Files: Send + Sync {
 
 pub struct Backend {
     files: Box<dyn Files>,
+    cache: OnceLock<Cache>,
     tree_packs: Mutex<BTreeMap<Id, Bytes>>,
 }
 
@@ -75,7 +87,18 @@ impl Backend {
             }),
             Location::Bucket(access) => Box::new(bucket::Bucket::new(access)?),
         };
-        Ok(Backend { files, tree_packs: Mutex::default() })
+        Ok(Backend { files, cache: OnceLock::new(), tree_packs: Mutex::default() })
+    }
+
+    pub fn read_through(&self, cache: Cache) {
+        self.cache.get_or_init(|| cache);
+    }
+
+    fn read_cached(&self, path: &str, id: &Id) -> Result<Bytes> {
+        match self.cache.get() {
+            Some(cache) => cache.read(id, || self.read(path)),
+            None => self.read(path),
+        }
     }
 
     pub fn create(&self) -> Result<()> {
@@ -83,13 +106,18 @@ impl Backend {
     }
 
     pub fn has_config(&self) -> Result<bool> {
-        Ok(self.files.list(CONFIG).context("list config")?.iter().any(|(name, _)| name == CONFIG))
+        Ok(self.files.list(CONFIG).context("list config")?.iter().any(|file| file.name == CONFIG))
     }
 
     /// The sizes of the files in a directory.
     pub fn list(&self, directory: &str) -> Result<BTreeMap<Id, u64>> {
         let all = self.files.list(&format!("{directory}/")).with_context(|| format!("list {directory}/"))?;
-        Ok(all.into_iter().filter_map(|(name, size)| Some((name.parse().ok()?, size))).collect())
+        if let Some(cache) = self.cache.get()
+            && directory != LOCKS
+        {
+            cache.note_listing(directory, &all);
+        }
+        Ok(all.into_iter().filter_map(|file| Some((file.name.parse().ok()?, file.size))).collect())
     }
 
     pub fn read(&self, path: &str) -> Result<Bytes> {
@@ -107,7 +135,7 @@ impl Backend {
                 files.retain(|id, _| listed.contains_key(id));
                 return Ok(files);
             }
-            let read = parallel::map(&new, |id| match self.read(&path_in(directory, id)) {
+            let read = parallel::map(&new, |id| match self.read_cached(&path_in(directory, id), id) {
                 Err(error) if Kind::of(&error) == Kind::NotFound => Ok(None),
                 content => Ok(Some((*id, content?))),
             })?;
@@ -133,8 +161,14 @@ impl Backend {
 
     fn tree_pack(&self, pack: &Id) -> Result<Option<Bytes>> {
         let mut packs = self.tree_packs.lock().unwrap_or_else(PoisonError::into_inner);
-        if !packs.contains_key(pack) && packs.values().map(Bytes::len).sum::<usize>() < CACHE_BYTES_MAX {
-            packs.insert(*pack, self.read(&path_of(FileType::Pack, pack))?);
+        if !packs.contains_key(pack) {
+            if packs.values().map(Bytes::len).sum::<usize>() >= CACHE_BYTES_MAX {
+                if self.cache.get().is_none() {
+                    return Ok(None);
+                }
+                packs.clear();
+            }
+            packs.insert(*pack, self.read_cached(&path_of(FileType::Pack, pack), pack)?);
         }
         Ok(packs.get(pack).cloned())
     }

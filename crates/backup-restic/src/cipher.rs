@@ -18,8 +18,11 @@ pub struct Cipher(aes256ctr_poly1305aes::Key);
 
 /// Files and blobs are named by this digest.
 pub fn id_of(bytes: &[u8]) -> Id {
-    let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
-    Id::new(digest.as_ref().try_into().expect("SHA-256 has 32 bytes"))
+    Id::new(sha256(bytes))
+}
+
+pub fn sha256(bytes: &[u8]) -> [u8; 32] {
+    ring::digest::digest(&ring::digest::SHA256, bytes).as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
 impl Cipher {
@@ -45,9 +48,18 @@ impl Cipher {
 
     /// Without compression, which every version of the format accepts.
     pub fn encode(&self, value: &impl Serialize) -> Result<Vec<u8>> {
+        self.encrypt(&serde_json::to_vec(value)?)
+    }
+
+    /// For version 2 of the format.
+    pub fn encode_compressed(&self, value: &impl Serialize) -> Result<Vec<u8>> {
+        self.encrypt(&[&[COMPRESSED], &zstd::bulk::compress(&serde_json::to_vec(value)?, 0)?[..]].concat())
+    }
+
+    pub fn encrypt(&self, plain: &[u8]) -> Result<Vec<u8>> {
         let mut nonce = [0; NONCE_BYTES];
         SystemRandom::new().fill(&mut nonce).map_err(|_| anyhow!("the machine gives no random numbers"))?;
-        let sealed = Aes256CtrPoly1305Aes::new(&self.0).encrypt(&nonce.into(), &serde_json::to_vec(value)?[..])?;
+        let sealed = Aes256CtrPoly1305Aes::new(&self.0).encrypt(&nonce.into(), plain)?;
         Ok([&nonce[..], &sealed].concat())
     }
 }

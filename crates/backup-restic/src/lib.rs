@@ -3,8 +3,8 @@
 //! A backup is several restic snapshots with one id in their tags: a part from each machine, and last the record, which
 //! has the objects. Without its record a backup does not exist, so one that fails harms no other.
 //!
-//! The library chunks, packs and plans prunings. Its results take effect only after `audit.rs` has checked them
-//! (`library.rs`).
+//! The library reads trees and plans prunings (`library.rs`). Its archiver can only read whole files, so `save.rs` writes
+//! the backups. The results of both take effect only after `audit.rs` has checked them.
 //!
 //! [`Run::run`] carries out a [`Task`] in a process of its own. The binary has to call [`worker::main`] for
 //! [`worker::COMMAND`].
@@ -13,6 +13,7 @@ mod audit;
 mod backend;
 mod catalog;
 mod check;
+mod chunks;
 mod cipher;
 mod commit;
 mod drills;
@@ -23,7 +24,9 @@ mod library;
 mod lock;
 mod mode;
 mod open;
+mod packer;
 mod parallel;
+mod preload;
 mod prune;
 mod restore;
 mod restores;
@@ -31,11 +34,15 @@ mod save;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod trees;
 pub mod worker;
 
 pub use access::{Spelling, parse_settings, unquoted};
+pub use backend::cache::CACHE;
 pub use catalog::RECORD;
 pub use failure::Kind;
+pub use preload::LiveVolume;
+pub use save::Source;
 use stead_transfer::repository::access;
 pub use stead_transfer::repository::identity::keep_one_cluster;
 pub use stead_transfer::repository::{Access, Backup, Identity, Mode, Policy, Report, Retention, retention};

@@ -59,6 +59,10 @@ impl Opened {
         Ok(Opened { backend, cipher, key, id, meter: meter.clone(), config })
     }
 
+    pub fn config(&self) -> Result<ConfigFile> {
+        self.cipher.decode(&self.config).ok_or_else(|| Kind::Damaged.error("the file `config` is damaged"))
+    }
+
     pub fn with_library<T>(
         &self,
         snapshots: Files,

@@ -1,202 +1,130 @@
-//! Writes directories that nobody changes into one restic snapshot.
+//! Writes copies of volumes into one restic snapshot.
 //!
-//! Guarantee (Complete): the library skips what it cannot read, so its counts are compared with those of the
-//! directories.
+//! Guarantee (Complete): each file gets chunks for all of its size, or the snapshot is not made.
 
-use std::fs::{self, File};
-use std::io::Read;
-use std::os::unix::fs::MetadataExt;
+use std::collections::HashMap;
+use std::ffi::OsStr;
+use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use anyhow::{Context, Result, bail};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use jiff::Timestamp;
-use rustic_core::repofile::{Metadata, Node, NodeType, SnapshotFile};
-use rustic_core::{
-    BackupOptions, ErrorKind, IndexedIds, ParentOptions, ReadSource, ReadSourceEntry, ReadSourceOpen, Repository,
-    RusticError, RusticResult,
-};
-use rustix::fs::FileType;
-use stead_file_tree::copy::{Attributes, Stamps, Uncopied};
-use stead_io::channel::Meter;
+use anyhow::{Context, Result, ensure};
+use rustic_core::repofile::SnapshotFile;
+use serde::{Deserialize, Serialize};
+use stead_file_tree::copy::Exclusions;
+use stead_file_tree::copy::live::file_below;
+use stead_file_tree::copy::thin::{Contents, Outline};
+use stead_file_tree::ledger::{Ledger, Piece, Uploaded};
+use stead_file_tree::sparse::Sparse;
 
-use crate::tasks::Member;
-use crate::{Backup, catalog};
+use crate::chunks::Chunker;
+use crate::index::Index;
+use crate::open::Opened;
+use crate::trees::Trees;
+use crate::{Backup, catalog, packer, parallel};
 
-/// Returns the sum of the files' sizes.
-pub fn save(
-    repository: &Repository<impl IndexedIds>,
-    earlier: &[SnapshotFile],
-    backup: &Backup,
-    members: &[Member],
-    meter: &Meter,
-) -> Result<u64> {
-    let mut members = members.to_vec();
-    members.sort_by(|one, other| Path::new(&one.name).cmp(Path::new(&other.name)));
-    let paths: Vec<PathBuf> = members.iter().map(|member| Path::new("/").join(&member.name)).collect();
-    let mut parents: Vec<String> = members.iter().filter_map(|member| parent_of(earlier, backup, member)).collect();
-    parents.sort();
-    parents.dedup();
-
-    let (source, mut files, mut bytes) = (Source(members), 0, 0);
-    for entry in source.walk() {
-        let node = entry?.node;
-        (files, bytes) = (files + u64::from(!node.is_dir()), bytes + node.meta.size);
-    }
-    meter.start(bytes);
-    let options = BackupOptions::default()
-        .no_scan(true)
-        .parent_opts(ParentOptions::default().force(parents.is_empty()).parents(parents));
-    let snapshot = repository.archive(&options, &source, catalog::new_snapshot(backup), &paths)?;
-    let saved =
-        snapshot.summary.map_or((0, 0), |summary| (summary.total_files_processed, summary.total_bytes_processed));
-    if saved != (files, bytes) || source.0.iter().any(|member| !member.path.is_dir()) {
-        bail!("only {} of {files} files could be read, with {} of {bytes} bytes", saved.0, saved.1);
-    }
-    Ok(bytes)
-}
-
-/// The cluster's last snapshot with this member. Files that have the stamp which they have there are not read again.
-fn parent_of(earlier: &[SnapshotFile], backup: &Backup, member: &Member) -> Option<String> {
-    let has_it = |one: &&SnapshotFile| {
-        catalog::has_member(one, &member.name)
-            && catalog::tag(one, "namespace") == backup.namespace
-            && ["", &backup.cluster.id].contains(&catalog::tag(one, "cluster"))
-    };
-    Some(earlier.iter().filter(has_it).max_by_key(|one| one.time.timestamp())?.id.to_hex().to_string())
-}
-
-struct Source(Vec<Member>);
-
-enum Unopened {
-    Copy(PathBuf),
-    /// The library opens it only if no earlier snapshot has its data after all.
-    Original {
-        stamps: Arc<Stamps>,
-        inner: PathBuf,
-    },
-}
-
-type Entry = ReadSourceEntry<Unopened>;
-
-impl ReadSourceOpen for Unopened {
-    type Reader = Box<dyn Read + Send>;
-
-    fn open(self) -> RusticResult<Self::Reader> {
-        let failed = |error| RusticError::from(ErrorKind::InputOutput, error);
-        Ok(match self {
-            Unopened::Copy(path) => Box::new(File::open(path).map_err(failed)?),
-            Unopened::Original { stamps, inner } => Box::new(stamps.original(&inner).map_err(failed)?),
-        })
-    }
-}
-
-impl ReadSource for Source {
-    type Open = Unopened;
-    type Iter = Box<dyn Iterator<Item = RusticResult<Entry>> + Send>;
-
-    fn size(&self) -> RusticResult<Option<u64>> {
-        Ok(None)
-    }
-
-    fn entries(&self) -> Self::Iter {
-        Box::new(
-            self.walk().map(|entry| entry.map_err(|error| RusticError::new(ErrorKind::InputOutput, error.to_string()))),
-        )
-    }
+/// A directory that nobody changes, and that becomes a member of a backup.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Source {
+    /// Its path in the backup, without the first slash.
+    pub name: String,
+    pub path: PathBuf,
+    pub excluded: Exclusions,
+    pub is_thin: bool,
 }
 
 impl Source {
-    /// Depth first and by name, as restic's trees are sorted.
-    fn walk(&self) -> impl Iterator<Item = Result<Entry>> + Send + use<> {
-        self.0.clone().into_iter().flat_map(|member| {
-            let stamps = member.stamps.as_deref().map_or(Ok(Stamps::default()), Stamps::read).map(Arc::new);
-            let mut left = vec![PathBuf::new()];
-            std::iter::from_fn(move || {
-                let inner = left.pop()?;
-                let entry = match &stamps {
-                    Ok(stamps) => visit(&member, stamps, &inner, &mut left),
-                    // They name files that the copy does not have.
-                    Err(error) => Err(anyhow::anyhow!("its stamps: {error}")),
-                };
-                Some(entry.with_context(|| format!("read {}", member.path.join(inner).display())))
-            })
-        })
+    pub fn outline(&self) -> Result<Outline> {
+        let outline =
+            if self.is_thin { Outline::of_copy(&self.path) } else { Outline::of_directory(&self.path, &self.excluded) };
+        let outline = outline.with_context(|| format!("read {}", self.path.display()))?;
+        ensure!(
+            outline.excluded == self.excluded,
+            "the excluded paths of {} have changed during the backup",
+            self.name
+        );
+        Ok(outline)
     }
 }
 
-fn visit(member: &Member, stamps: &Arc<Stamps>, inner: &Path, left: &mut Vec<PathBuf>) -> Result<Entry> {
-    let (place, path) =
-        (member.path.join(inner), Path::new("/").join(&member.name).join(inner).components().collect::<PathBuf>());
-    if let Some(file) = stamps.uncopied(inner) {
-        let meta = meta_of_uncopied(file, stamps.of(inner).context("it has no stamp")?)?;
-        let node = Node::new_node(path.file_name().unwrap_or_default(), NodeType::File, meta);
-        let original = Unopened::Original { stamps: Arc::clone(stamps), inner: inner.into() };
-        return Ok(ReadSourceEntry { node, path, open: Some(original) });
+pub struct Saved {
+    /// It is not written yet.
+    pub snapshot: SnapshotFile,
+    /// The size of the files without their holes.
+    pub data_bytes: u64,
+}
+
+pub fn save(opened: &Opened, index: &Index, backup: &Backup, sources: &[Source]) -> Result<Saved> {
+    let mut sources = sources.to_vec();
+    sources.sort_by(|one, other| Path::new(&one.name).cmp(Path::new(&other.name)));
+    let outlines: Vec<Outline> = sources.iter().map(Source::outline).collect::<Result<_>>()?;
+    let staged = outlines.iter().flat_map(Outline::files).filter(|(_, contents)| contents.staged.is_some());
+    opened.meter.start(staged.map(|(_, contents)| contents.version.size).sum());
+
+    let mut snapshot = catalog::new_snapshot(backup);
+    let mut ledgers = Vec::new();
+    packer::run(opened, index, |packer| {
+        let mut trees = Trees::new(packer);
+        for (source, outline) in sources.iter().zip(&outlines) {
+            let chunker = Chunker::new(opened, packer, outline.digester)?;
+            let upload = |&(path, contents): &(_, _)| {
+                let uploaded = upload_file(&chunker, source, outline, path, contents);
+                Ok((path, uploaded.with_context(|| format!("read {} of {}", OsStr::display(path), source.name))?))
+            };
+            let uploaded = HashMap::from_iter(parallel::map(&Vec::from_iter(outline.files()), upload)?);
+            ensure!(source.path.is_dir(), "the copy of {} was deleted meanwhile", source.name);
+            trees.add_member(&source.name, outline, &uploaded)?;
+            snapshot.paths.add(format!("/{}", source.name));
+            let files = uploaded.into_values().map(|file| (file.version.file, file)).collect();
+            ledgers.extend(outline.ledger.as_ref().map(|file| (file, Ledger { digester: outline.digester, files })));
+        }
+        trees.finish(&mut snapshot)
+    })?;
+    for (file, ledger) in ledgers {
+        keep(&ledger, Path::new(file));
     }
-    let stat = place.symlink_metadata()?;
-    let kind = match FileType::from_raw_mode(stat.mode()) {
-        FileType::Directory => NodeType::Dir,
-        FileType::Symlink => NodeType::from_link(&fs::read_link(&place)?),
-        FileType::BlockDevice => NodeType::Dev { device: stat.rdev() },
-        FileType::CharacterDevice => NodeType::Chardev { device: stat.rdev() },
-        FileType::Fifo => NodeType::Fifo,
-        FileType::RegularFile => NodeType::File,
-        FileType::Socket | FileType::Unknown => NodeType::Socket,
+    Ok(Saved { snapshot, data_bytes: outlines.iter().map(Outline::data_bytes).sum() })
+}
+
+/// Without the ledger the next backup is slower and needs more room, which is no reason to fail this one.
+pub fn keep(ledger: &Ledger, file: &Path) {
+    let _ = ledger.write(file);
+}
+
+fn upload_file(
+    chunker: &Chunker,
+    source: &Source,
+    outline: &Outline,
+    path: &OsStr,
+    contents: &Contents,
+) -> Result<Uploaded> {
+    let mut lost = contents.pieces.iter().filter(|piece| !piece.may_differ && !chunker.has(&piece.chunk)).peekable();
+    if lost.peek().is_some() {
+        upload_again(chunker, outline, path, lost).map_err(|error| {
+            crate::Kind::Transient.error(format!("the repository has lost data of it during the backup: {error:#}"))
+        })?;
+    }
+    let chunks = match &contents.staged {
+        Some(name) => chunker.store_file(&Sparse::of(&File::open(source.path.join(name))?)?, &contents.pieces)?,
+        None => contents.pieces.iter().map(|piece| piece.chunk).collect(),
     };
-    if stat.is_dir() {
-        let mut names = fs::read_dir(&place)?.map(|entry| Ok(entry?.file_name())).collect::<Result<Vec<_>>>()?;
-        names.extend(stamps.uncopied_in(inner));
-        names.sort();
-        left.extend(names.iter().rev().map(|name| inner.join(name)).filter(|path| !stamps.excluded.covers(path)));
-    }
-    let (modified, has_links) = (Timestamp::try_from(stat.modified()?).ok(), !stat.is_dir() && stat.nlink() > 1);
-    let meta = Metadata {
-        mode: Some(crate::mode::to_go(stat.mode())),
-        mtime: modified,
-        atime: modified,
-        // Those of the copy are new each time, and would keep an unchanged directory from being stored once.
-        ctime: if stat.is_file() { Some(stamps.of(inner).unwrap_or_else(Timestamp::now)) } else { modified },
-        inode: if has_links { stat.ino() } else { 0 },
-        device_id: if has_links { stat.dev() } else { 0 },
-        links: if stat.is_dir() { 0 } else { stat.nlink() },
-        uid: Some(stat.uid()),
-        gid: Some(stat.gid()),
-        size: if stat.is_file() { stat.len() } else { 0 },
-        ..meta_with(&stead_file_tree::xattr::read(&place)?)?
-    };
-    Ok(ReadSourceEntry {
-        node: Node::new_node(path.file_name().unwrap_or_default(), kind, meta),
-        path,
-        open: Some(Unopened::Copy(place)),
-    })
+    let size: u64 = chunks.iter().map(|chunk| u64::from(chunk.length)).sum();
+    ensure!(size == contents.version.size, "its copy has {size} of {} bytes", contents.version.size);
+    Ok(Uploaded { version: contents.version, data_bytes: contents.data_bytes, chunks })
 }
 
-/// The same as a copy of the file would get.
-fn meta_of_uncopied(file: &Uncopied, stamp: Timestamp) -> Result<Metadata> {
-    let Attributes { owner: (uid, gid), mode, ref extended, times: [_, (seconds, nanoseconds)] } = file.attributes;
-    let modified = Timestamp::new(seconds, nanoseconds.cast_signed()).ok();
-    Ok(Metadata {
-        mode: Some(crate::mode::to_go(FileType::RegularFile.as_raw_mode() | mode)),
-        mtime: modified,
-        atime: modified,
-        ctime: Some(stamp),
-        links: 1,
-        uid: Some(uid),
-        gid: Some(gid),
-        size: file.size,
-        ..meta_with(extended)?
-    })
-}
-
-fn meta_with(extended_attributes: &[(Vec<u8>, Vec<u8>)]) -> Result<Metadata> {
-    let mut meta = Metadata::default();
-    for (name, value) in extended_attributes {
-        // The library does not export the type.
-        let attribute = serde_json::json!({"name": String::from_utf8_lossy(name), "value": BASE64.encode(value)});
-        meta.extended_attributes.push(serde_json::from_value(attribute)?);
+/// `restic prune` may have removed chunks since the ledger was checked. The volume still has them, unless it has changed.
+fn upload_again<'a>(
+    chunker: &Chunker,
+    outline: &Outline,
+    path: &OsStr,
+    lost: impl Iterator<Item = &'a Piece>,
+) -> Result<()> {
+    let file = file_below(&File::open(&outline.source)?, Path::new(path))?;
+    let file = Sparse::of(&file)?;
+    let mut buffer = Vec::new();
+    for piece in lost {
+        file.read(piece.range(), &mut buffer)?;
+        ensure!(chunker.store(&buffer)?.id == piece.chunk.id, "the file has changed since");
     }
-    Ok(meta)
+    Ok(())
 }

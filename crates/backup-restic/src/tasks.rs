@@ -15,12 +15,13 @@ use stead_planner::history::Notes;
 
 use crate::access::{Access, Key, Mode};
 use crate::audit::Audit;
+use crate::backend::cache::Cache;
 use crate::catalog::Snapshots;
 use crate::failure::{Failure, Kind};
 use crate::index::{Index, State};
 use crate::lock::{self, Lock, Sharing};
 use crate::open::Opened;
-use crate::{Backup, check, commit, drills, prune, restore, restores};
+use crate::{Backup, LiveVolume, Source, check, commit, drills, preload, prune, restore, restores};
 
 /// How long a task waits for a lock, unless it names its own time.
 pub const LOCK_WAIT: Duration = Duration::from_secs(6 * 3600);
@@ -32,8 +33,6 @@ pub struct Member {
     pub name: String,
     /// Its place on this machine.
     pub path: PathBuf,
-    /// The file with its `stead_file_tree::copy::Stamps`.
-    pub stamps: Option<PathBuf>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -46,10 +45,12 @@ pub enum Task {
     AwaitPruning,
     /// Fails if locks cannot be removed. Other tasks work all the same, but their locks pile up.
     TryLock,
+    /// Uploads what has changed in volumes that are in use, and brings their ledgers up to date.
+    Preload(Vec<LiveVolume>),
     /// Writes a part, and gives its size.
     Save {
         backup: Backup,
-        members: Vec<Member>,
+        members: Vec<Source>,
     },
     /// Writes the record, if the repository has all data of these members.
     Commit {
@@ -92,6 +93,14 @@ pub enum Task {
 pub(crate) fn perform(access: &Access, task: Task, meter: &Arc<Meter>) -> Result<Value> {
     let may_create = matches!(task, Task::Open { may_create: true }) && access.mode != Mode::ReadOnly;
     let opened = &Opened::new(access, may_create, meter)?;
+    if let Some(cache) = access.cache.as_ref().and_then(|all| Cache::of(all, &opened.id)) {
+        match task {
+            // These prove what the storage has. What a check finds rotten must not live on in the cache.
+            Task::Restore { .. } | Task::Extract { .. } => {}
+            Task::Check { .. } => cache.clear(),
+            _ => opened.backend.read_through(cache),
+        }
+    }
     let outcome = perform_in(opened, access, task);
     let corrupt_data = outcome.as_ref().err().and_then(|error| Failure::of(error).corrupt_data);
     if let Some(id) = corrupt_data.filter(|_| access.mode != Mode::ReadOnly) {
@@ -128,6 +137,10 @@ fn perform_in(opened: &Opened, access: &Access, task: Task) -> Result<Value> {
         }
         Task::AwaitPruning => lock::wait_until_free(opened, Sharing::Shared, LOCK_WAIT)?,
         Task::TryLock => Lock::try_out(opened)?,
+        Task::Preload(volumes) => {
+            let _lock = lock_to_write()?;
+            preload::preload(opened, &volumes)?;
+        }
         Task::Save { backup, members } => {
             return Ok(commit::save_part(opened, &lock_to_write()?, &backup, &members)?.into());
         }

@@ -1,5 +1,7 @@
 //! Tasks on a repository in a directory, with the real restic as the judge.
 
+mod thin;
+
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Arc, LazyLock};
@@ -12,7 +14,7 @@ use serde::de::DeserializeOwned;
 use crate::backend::path_in;
 use crate::index::Index;
 use crate::open::Opened;
-use crate::{Access, Backup, Kind, Member, Mode, Report, Task};
+use crate::{Access, Backup, Kind, Member, Mode, Report, Source, Task};
 
 pub struct Fixture {
     dir: PathBuf,
@@ -40,6 +42,7 @@ impl Fixture {
         });
         let mut fixture = Fixture::empty();
         fixture.sh(&format!("echo {} | base64 -d | tar xz", FIRST.1));
+        fixture.access.cache = Some(fixture.dir.join("cache"));
         fixture.access.key = FIRST.0.key.clone();
         fixture
     }
@@ -68,22 +71,29 @@ impl Fixture {
     }
 
     fn member(&self, directory: &str) -> Vec<Member> {
-        vec![Member { name: "claims/data".into(), path: self.dir.join(directory), stamps: None }]
+        vec![Member { name: "claims/data".into(), path: self.dir.join(directory) }]
     }
 
-    fn save(&self, set: &str) -> Backup {
+    fn source(&self) -> Vec<Source> {
+        vec![Source { name: "claims/data".into(), path: self.dir.join("volume"), ..Source::default() }]
+    }
+
+    fn save(&self, set: &str, members: Vec<Source>) -> Backup {
         let backup = Backup {
             set: set.into(),
             volumes: 1,
             ..Backup::new(stead_io::random::number().unwrap(), "nightly", "", Timestamp::now())
         };
-        self.run::<u64>(Task::Save { backup: backup.clone(), members: self.member("volume") }).unwrap();
+        self.run::<u64>(Task::Save { backup: backup.clone(), members }).unwrap();
         backup
     }
 
     /// Keeps a copy of the volume under the id, which it returns.
     fn back_up(&self, set: &str) -> String {
-        let backup = self.save(set);
+        self.commit(self.save(set, self.source()))
+    }
+
+    fn commit(&self, backup: Backup) -> String {
         let id = backup.id.clone();
         self.sh(&format!("cp -a volume {id}; mkdir -p record"));
         self.run::<()>(Task::Commit { backup, record: self.dir.join("record"), members: vec!["claims/data".into()] })
@@ -210,7 +220,7 @@ fn a_backup_is_compared_with_its_record() {
     // A part whose file is cut short, as `restic repair snapshots` leaves it.
     fixture.sh(": > volume/table");
     let backup = Backup { id: id.clone(), ..Backup::default() };
-    fixture.run::<u64>(Task::Save { backup, members: fixture.member("volume") }).unwrap();
+    fixture.run::<u64>(Task::Save { backup, members: fixture.source() }).unwrap();
     assert_eq!(fixture.damaged(), [id.as_str()]);
     assert!(format!("{:#}", fixture.restore(&id).unwrap_err()).contains("0 of 100000 bytes"));
     fixture.restore(&other).unwrap();
@@ -222,7 +232,7 @@ fn restic_forget_keeps_the_newest_backup_of_each_set() {
     let fixture = Fixture::new();
     let ids = ["db", "db", "queue"].map(|set| fixture.back_up(set));
     // This one fails before its record.
-    fixture.save("db");
+    fixture.save("db", fixture.source());
     fixture.restic("forget --keep-last 1 --prune").unwrap();
     assert_eq!(ids.map(|id| fixture.restore(&id).is_ok()), [false, true, true]);
     assert!(fixture.damaged().is_empty());
@@ -263,7 +273,7 @@ fn restricted_modes_remove_or_write_nothing() {
     let before = times();
     fixture.restore(&id).unwrap();
     assert!(fixture.damaged().is_empty());
-    assert!(fixture.run::<u64>(Task::Save { backup: Backup::default(), members: fixture.member("volume") }).is_err());
+    assert!(fixture.run::<u64>(Task::Save { backup: Backup::default(), members: fixture.source() }).is_err());
     assert_eq!(times(), before);
 }
 

@@ -2,6 +2,7 @@
 //! moment. One that is stuck in the kernel outlives its task, and until it ends, its repository gets no other.
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
@@ -59,10 +60,13 @@ impl Run for Access {
             .spawn()?;
         let mut process = stall::Process::new(worker.id(), DISK_STALL_MAX);
         let mut hanging_disk = None;
-        let answer = channel.call::<Answer<T>>(&(self, task), &mut |progress| {
-            hanging_disk = disk.as_deref().filter(|_| process.has_stalled());
-            hanging_disk.map_or_else(|| watcher(progress), |disk| Err(stall::error(disk).into()))
-        });
+        let answer = channel.call::<Answer<T>>(
+            &(self, self.cache.as_ref().map(|path| path.as_os_str()), task),
+            &mut |progress| {
+                hanging_disk = disk.as_deref().filter(|_| process.has_stalled());
+                hanging_disk.map_or_else(|| watcher(progress), |disk| Err(stall::error(disk).into()))
+            },
+        );
         let _ = worker.kill();
         let _ = if answer.as_ref().is_ok_and(|answer| answer.is_stuck) {
             stall::within(&storage, KILL_WAIT, move || worker.wait())
@@ -78,12 +82,14 @@ impl Run for Access {
 
 /// The disk that a task reads volumes from or writes them to, as a part for [`stall`].
 fn disk_of(task: &Task) -> Option<String> {
-    let members = match task {
-        Task::Save { members, .. } | Task::Restore { members, .. } => members,
-        Task::Extract { member, .. } => std::slice::from_ref(member),
+    let paths = match task {
+        Task::Preload(volumes) => Vec::from_iter(volumes.iter().map(|volume| &volume.path)),
+        Task::Save { members, .. } => members.iter().map(|member| &member.path).collect(),
+        Task::Restore { members, .. } => members.iter().map(|member| &member.path).collect(),
+        Task::Extract { member, .. } => vec![&member.path],
         _ => return None,
     };
-    let places = BTreeSet::from_iter(members.iter().filter_map(|member| member.path.parent()?.to_str()));
+    let places = BTreeSet::from_iter(paths.iter().filter_map(|path| path.parent()?.to_str()));
     Some(format!("the disk of {}", Vec::from_iter(places).join(" or ")))
 }
 
@@ -93,7 +99,8 @@ pub fn main() -> Result<()> {
     // A task can be repeated, so the kernel should kill it rather than a database. It has inherited the server's score.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     let channel = Channel::new(std::io::stdin().as_fd().try_clone_to_owned()?.into())?;
-    let (access, task): (Access, Task) = channel.frame()?.message()?;
+    let (mut access, cache, task): (Access, Option<OsString>, Task) = channel.frame()?.message()?;
+    access.cache = cache.map(Into::into);
     // The parent may have died before the signal was set.
     channel.require_peer()?;
     let outcome = crate::tasks::perform(&access, task, channel.meter()).map_err(|error| Failure::of(&error));

@@ -23,7 +23,7 @@ pub use controllers::storage::volume::directory::is_directory;
 pub use controllers::storage::volume::{group_snapshot, snapshot, snapshot_content};
 pub use facts::names;
 pub use facts::namespace_content::Content;
-pub use plan::effect::{CertificateOrder, Effect, MemberCopy, Sweep, Work};
+pub use plan::effect::{CertificateOrder, Effect, MemberCopy, Sweep, Upload, Work};
 pub use plan::usage::{ContainerUsage, Measured, Usage};
 pub use plan::{Action, Controller, EventType, Note, Plan, Settles, View, Watch};
 pub use stead_apiserver::drain;

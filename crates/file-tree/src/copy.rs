@@ -10,14 +10,15 @@
 
 mod changes;
 mod file;
+pub mod live;
 mod mirror;
 mod receive;
 mod send;
-mod stamps;
 mod survey;
 mod target;
 #[cfg(test)]
 mod tests;
+pub mod thin;
 mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,12 +33,14 @@ pub use stead_kinds::persistentvolume::exclusions::Exclusions;
 
 use self::changes::{Changes, Watch};
 pub use self::file::Attributes;
+pub(crate) use self::file::next_data;
 use self::mirror::{Mirror, Pass};
 pub use self::receive::receive;
 pub use self::send::Sender;
-pub use self::stamps::{Original, Stamps, Uncopied};
 pub use self::survey::survey;
 use self::target::Local;
+pub use self::target::New;
+use self::thin::Thin;
 pub use self::writers::Writers;
 pub use crate::sys::begin_write_back;
 
@@ -57,7 +60,7 @@ const UNSETTLED: SignedDuration = SignedDuration::from_secs(1);
 pub struct Copied {
     /// Everything but directories.
     pub files: u64,
-    /// The sum of the files' sizes.
+    /// The sum of the files' sizes. For a thin copy, holes and further names of a file do not count.
     pub bytes: u64,
 }
 
@@ -76,7 +79,34 @@ struct Copy {
     from: PathBuf,
     to: PathBuf,
     mirror: Mirror,
-    target: Local,
+    form: Form,
+    /// What a thin copy has, once its outline is written.
+    outlined: Option<Copied>,
+}
+
+enum Form {
+    Whole(Local),
+    Thin(Box<Thin>),
+}
+
+impl Copy {
+    fn update(&mut self, pass: &Pass) -> io::Result<()> {
+        match &mut self.form {
+            Form::Whole(target) => self.mirror.update(&self.from, (target, &partial(&self.to)), pass),
+            Form::Thin(target) => self.mirror.update(&self.from, (&mut **target, Path::new("")), pass),
+        }
+    }
+
+    fn complete(&mut self) -> io::Result<()> {
+        if let Form::Thin(thin) = &mut self.form
+            && self.outlined.is_none()
+        {
+            let outline = thin.take_outline(&self.from, &self.mirror.excluded);
+            outline.write(&partial(&self.to))?;
+            self.outlined = Some(Copied { bytes: outline.data_bytes(), ..self.mirror.copied() });
+        }
+        Ok(())
+    }
 }
 
 impl Drop for Copy {
@@ -101,24 +131,34 @@ impl Copies {
 
     /// Adds a directory to copy. `to` must not exist.
     pub fn add(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        self.add_without(from, to, Exclusions::default(), Stamps::default())
+        self.add_without(from, to, Exclusions::default(), None)
     }
 
-    /// The same for a backup, which may leave paths out. Files that are as in `stored` are only noted in the
-    /// [`Stamps`].
-    pub fn add_without(&mut self, from: &Path, to: &Path, excluded: Exclusions, stored: Stamps) -> io::Result<()> {
+    /// The same for a backup, which may leave paths out. With the file of a ledger, the copy is [`thin`].
+    pub fn add_without(
+        &mut self,
+        from: &Path,
+        to: &Path,
+        excluded: Exclusions,
+        ledger: Option<PathBuf>,
+    ) -> io::Result<()> {
         if let Some(failures) = &mut self.failures {
             failures.remove(to);
         }
         let partial = partial(to);
         remove(&partial).and_then(|()| fs::create_dir(&partial)).map_err(|error| named(&error, &partial))?;
         self.watch.add(from);
+        let form = match ledger {
+            Some(ledger) => Form::Thin(Thin::new(&partial, ledger)?.into()),
+            // The size of the source says nothing about that of a part of it.
+            None => Form::Whole(Local::new(excluded.is_empty().then_some(from), &partial)?),
+        };
         self.copies.push(Copy {
             from: from.into(),
             to: to.into(),
-            // The size of the source says nothing about that of a part of it.
-            target: Local::new((excluded.is_empty() && stored.is_empty()).then_some(from), &partial)?,
-            mirror: Mirror::without(excluded, stored),
+            mirror: Mirror::without(excluded),
+            form,
+            outlined: None,
         });
         Ok(())
     }
@@ -164,23 +204,25 @@ impl Copies {
         self.copies.iter().find(|copy| copy.to == to).map(|copy| copy.mirror.excluded.clone()).unwrap_or_default()
     }
 
-    /// Those of the copy with this target, after the last pass.
-    pub fn stamps(&self, to: &Path) -> Stamps {
-        self.copies.iter().find(|copy| copy.to == to).map(|copy| copy.mirror.stamps(&copy.from)).unwrap_or_default()
+    /// Writes the outlines of thin copies, after the last pass and outside of the pause. [`Copies::finish`] includes this.
+    pub fn complete(&mut self) -> io::Result<()> {
+        self.for_each(Copy::complete, drop)
     }
 
     /// Gives the copies their names when all of them are on disk. Returns what each has, by its target.
-    pub fn finish(self) -> io::Result<BTreeMap<PathBuf, Copied>> {
+    pub fn finish(mut self) -> io::Result<BTreeMap<PathBuf, Copied>> {
+        self.complete()?;
         sync_file_systems(self.copies.iter().map(|copy| partial(&copy.to)))?;
         self.finish_without_sync()
     }
 
     /// The same for copies that nobody needs after a crash.
-    pub fn finish_without_sync(self) -> io::Result<BTreeMap<PathBuf, Copied>> {
+    pub fn finish_without_sync(mut self) -> io::Result<BTreeMap<PathBuf, Copied>> {
+        self.complete()?;
         let finish = |copy: &Copy| {
             fs::rename(partial(&copy.to), &copy.to).map_err(|error| named(&error, &copy.to))?;
             File::open(copy.to.parent().unwrap_or(Path::new("/")))?.sync_all()?;
-            Ok((copy.to.clone(), copy.mirror.copied()))
+            Ok((copy.to.clone(), copy.outlined.unwrap_or_else(|| copy.mirror.copied())))
         };
         self.copies.iter().map(finish).collect()
     }
@@ -193,7 +235,7 @@ impl Copies {
 
     fn pass(&mut self, settled_before: Timestamp, writers: &Writers, give_up: impl FnMut(Copy)) -> io::Result<()> {
         let pass = Pass { changes: &self.watch.take(), writers, settled_before };
-        self.for_each(|copy| copy.mirror.update(&copy.from, (&mut copy.target, &partial(&copy.to)), &pass), give_up)
+        self.for_each(|copy| copy.update(&pass), give_up)
     }
 
     fn for_each(

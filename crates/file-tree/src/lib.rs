@@ -9,7 +9,9 @@ pub mod copy;
 pub mod digest;
 #[cfg(test)]
 mod fixture;
+pub mod ledger;
 pub mod room;
+pub mod sparse;
 pub mod sys;
 pub mod unpack;
 pub mod usage;

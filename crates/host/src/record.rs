@@ -9,6 +9,7 @@
 //!                                                              upper/, work/, rootfs/, termination-log, image.json
 //! <data>/volumes/, <data>/images/                              provisioned volumes; the image store
 //! <data>/volumes/.identities/<name>                            the identity of a volume
+//! <data>/volumes/.thin-<name>/, <data>/ledgers/<volume>/       a snapshot for an upload; what repositories have
 //! <data>/kubelet/, <data>/csi.json, <run>/<node>/kubelet/      CSI drivers' files, their volumes, their mounts
 //! <data>/device-plugins.json                                   the resources that device plugins have registered
 //! <run>/<node>/pods/<uid>/                                     tmpfs of the pod: ns/, shm/, volumes/, sub/

@@ -17,6 +17,7 @@ use crate::record::{names_in, remove_all};
 use crate::volumes_disk::ask;
 
 const PREFIX: &str = ".stead-work-";
+const THIN: &str = ".thin-";
 
 pub struct Workspace {
     data_dir: PathBuf,
@@ -196,7 +197,21 @@ fn is_workspace(name: &str) -> bool {
     name.strip_prefix(PREFIX).is_some_and(is_uuid)
 }
 
+/// Where the thin copy of a snapshot is. The snapshot's own directory does not exist then, so that nothing, not even an
+/// earlier release, can take the copy for its data.
+pub fn thin_path(snapshot: &Path) -> PathBuf {
+    snapshot.with_file_name(format!("{THIN}{}", stead_node::volume_store::name_of(snapshot)))
+}
+
+/// The names of a node's snapshots that have a thin copy.
+pub fn thin_snapshots(data_dir: &Path, node: &str) -> Vec<String> {
+    let disks = on_responding_disks(&volumes_directory(data_dir, node));
+    let names = disks.iter().flat_map(|directory| names_in(directory).unwrap_or_default());
+    names.filter_map(|name| name.strip_prefix(THIN).filter(|name| is_generated(name)).map(str::to_owned)).collect()
+}
+
 fn is_partial_copy(name: &str) -> bool {
+    let name = name.strip_prefix(THIN).unwrap_or(name);
     matches!(name.split_once('.'), Some((whole, PARTIAL)) if is_generated(whole))
 }
 

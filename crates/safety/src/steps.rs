@@ -236,6 +236,7 @@ fn follow_up(set: &Subject, schedule: &Object, backups: &[&Object]) -> Option<St
     }
     let is_busy = |backup: &&Object| {
         matches!(Phase::of(backup), Phase::Preparing | Phase::Copying | Phase::Resuming | Phase::Uploading)
+            || BackupStatus::of(backup).is_preloading()
             || BackupStatus::of(backup).drill.is_running()
     };
     if backups.iter().any(is_busy) {

@@ -3,6 +3,7 @@
 mod backup;
 mod copies;
 mod moves;
+mod preload;
 mod restore;
 mod snapshots;
 mod version1;
@@ -17,7 +18,7 @@ use stead_control::names::REPOSITORY;
 use stead_io::channel::{Channel, Frame, Progress};
 use stead_io::stall::{self, Stuck};
 use stead_transfer::jobs::{cluster_backup, opening};
-use stead_transfer::protocol::{Answer, Order};
+use stead_transfer::protocol::{Answer, LiveVolumes, Order};
 
 use self::copies::Copier;
 use self::moves::Mover;
@@ -31,10 +32,11 @@ const STALL_MAX: Duration = Duration::from_secs(600);
 
 pub fn serve_session(server: &Arc<dyn Server>, route: Route, socket: UnixStream) -> Result<()> {
     let channel = match route {
-        Route::Transfers => greet(socket)?,
+        Route::Transfers => Channel::new(socket)?,
         Route::Version1 => return version1::serve(server, &Channel::new(socket)?),
         Route::Version1Group => return version1::serve_group(&**server, socket),
     };
+    greet(&channel)?;
     let mut machine = Machine::new(server, &channel);
     while let Ok(frame) = machine.next_order() {
         let outcome = frame.message().and_then(|order| machine.perform_with_deadline(order));
@@ -86,10 +88,7 @@ impl<'a> Machine<'a> {
     /// volumes fail at once.
     fn perform_with_deadline(&mut self, order: Order) -> Result<Answer> {
         match &order {
-            Order::ReserveSnapshots(members) => {
-                let volumes = Vec::from_iter(members.iter().map(|member| member.from.as_str()));
-                self.part = format!("the disk of {}", volumes.join(" or "));
-            }
+            Order::ReserveSnapshots(members) => self.part = disk_of(members.iter().map(|member| &member.from)),
             Order::Move(order) => self.work_on(format!("a disk of move {}", order.name))?,
             Order::CheckRefill(refill) | Order::Refill { refill, .. } => {
                 self.work_on(format!("the disk of {}", refill.volume))?;
@@ -104,6 +103,10 @@ impl<'a> Machine<'a> {
             // These wait for other processes and machines, whose progress this thread does not show.
             _ => return self.perform(order),
         }
+        self.with_deadline(|machine| machine.perform(order))
+    }
+
+    fn with_deadline<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         let part = self.part.clone();
         let close = self.channel.closer();
         let give_up = || {
@@ -111,7 +114,7 @@ impl<'a> Machine<'a> {
             close(Err::<Answer, _>(failure_of(&stall::error(&part).into())));
             stuck
         };
-        stall::watch(STALL_MAX, || self.perform(order), give_up)?.ok_or_else(|| stall::error(&part))?
+        stall::watch(STALL_MAX, || work(self), give_up)?.ok_or_else(|| stall::error(&part))?
     }
 
     fn work_on(&mut self, part: String) -> Result<()> {
@@ -122,6 +125,14 @@ impl<'a> Machine<'a> {
     fn perform(&mut self, order: Order) -> Result<Answer> {
         let server = &**self.server;
         match order {
+            Order::Preload { access, volumes } => {
+                if let LiveVolumes::OfNode { excluded, .. } = &volumes {
+                    self.part = disk_of(excluded.keys());
+                }
+                stall::require(&self.part)?;
+                let found = self.with_deadline(|_| preload::prepare(server, &access, volumes))?;
+                preload::run(server, self.channel, &access, found)?;
+            }
             Order::Copy(selection) => self.copier.copy(selection)?,
             Order::CloseGates => self.copier.close_gates()?,
             Order::Freeze => self.copier.freeze()?,
@@ -170,6 +181,10 @@ impl<'a> Machine<'a> {
         }
         Ok(Answer::Done)
     }
+}
+
+fn disk_of<'a>(volumes: impl Iterator<Item = &'a String>) -> String {
+    format!("the disk of {}", Vec::from_iter(volumes.map(String::as_str)).join(" or "))
 }
 
 /// The bytes that each directory of a node takes.

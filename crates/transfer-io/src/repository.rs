@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use serde::de::DeserializeOwned;
 use stead_api::Object;
 use stead_backup_format::staging::write_record;
-use stead_backup_restic::{Access, Kind, Member, RECORD, Run, Task};
+use stead_backup_restic::{Access, CACHE, Kind, Member, RECORD, Run, Task};
 use stead_control::facts;
 use stead_control::names::{POD, REPOSITORY};
 use stead_control::stored_backup::SOURCE_PREFIX;
@@ -37,7 +37,13 @@ pub const LAYOUT_FILE: &str = "layout.json";
 const IMAGES_FILE: &str = "images.json";
 
 /// Runs a task, and gives its error the kind that jobs act on.
-pub(crate) fn run<T: DeserializeOwned>(access: &Access, task: &Task, watcher: Watcher) -> Result<T> {
+pub(crate) fn run<T: DeserializeOwned>(
+    server: &dyn Server,
+    access: &Access,
+    task: &Task,
+    watcher: Watcher,
+) -> Result<T> {
+    let access = Access { cache: Some(server.data_dir().join(CACHE)), ..access.clone() };
     access.run(task, watcher).map_err(|error| {
         let kind = match Kind::of(&error) {
             Kind::Transient => FailureKind::Transient,
@@ -52,18 +58,23 @@ pub(crate) fn run<T: DeserializeOwned>(access: &Access, task: &Task, watcher: Wa
 pub(crate) fn perform(server: &dyn Server, access: &Access, task: job::Task, watcher: Watcher) -> Result<Answer> {
     let task = match task {
         job::Task::Open { may_create } => {
-            let (access, backups) = run(access, &Task::Open { may_create }, watcher)?;
+            let (access, backups) = run(server, access, &Task::Open { may_create }, watcher)?;
             return Ok(Answer::Opened { access, backups });
         }
         job::Task::Commit { backup, members, record } => {
             let workspace = Workspace::create(server.data_dir())?;
             let objects = stage_record(server, &workspace.directory(), *record)?;
-            run::<()>(access, &Task::Commit { backup: *backup, record: workspace.directory(), members }, watcher)?;
+            run::<()>(
+                server,
+                access,
+                &Task::Commit { backup: *backup, record: workspace.directory(), members },
+                watcher,
+            )?;
             return Ok(Answer::Count(objects as u64));
         }
         job::Task::ReadSetRecord { backup } => return read_set_record(server, access, backup, watcher),
         job::Task::Check { part, parts } => {
-            return run(access, &Task::Check { part, parts }, watcher).map(Answer::Checked);
+            return run(server, access, &Task::Check { part, parts }, watcher).map(Answer::Checked);
         }
         job::Task::AwaitPruning => Task::AwaitPruning,
         job::Task::NoteRestores(notes) => Task::NoteRestores(notes),
@@ -71,7 +82,7 @@ pub(crate) fn perform(server: &dyn Server, access: &Access, task: job::Task, wat
         job::Task::TryLock => Task::TryLock,
         job::Task::Prune { forgotten } => Task::Prune { forgotten, patience: PRUNE_LOCK_TIMEOUT },
     };
-    run::<()>(access, &task, watcher)?;
+    run::<()>(server, access, &task, watcher)?;
     Ok(Answer::Done)
 }
 
@@ -110,8 +121,8 @@ pub(crate) fn loaded_images(server: &dyn Server, pods: impl Iterator<Item = Valu
 fn read_set_record(server: &dyn Server, access: &Access, backup: String, watcher: Watcher) -> Result<Answer> {
     let workspace = Workspace::create(server.data_dir())?;
     let path = workspace.directory().join(RECORD);
-    let members = vec![Member { name: RECORD.into(), path: path.clone(), stamps: None }];
-    run::<()>(access, &Task::Restore { backup, members }, watcher)?;
+    let members = vec![Member { name: RECORD.into(), path: path.clone() }];
+    run::<()>(server, access, &Task::Restore { backup, members }, watcher)?;
     set_record_in(&path).map(Answer::SetRecord)
 }
 
@@ -158,8 +169,8 @@ pub fn fill_volume(server: &dyn Server, host: &Host, access: &Access, volume: &O
         Ok(())
     };
     let restore = |place: &Path| {
-        let members = vec![Member { name: member(claim), path: place.into(), stamps: None }];
-        run(access, &Task::Restore { backup: backup.into(), members }, &mut require_wanted)
+        let members = vec![Member { name: member(claim), path: place.into() }];
+        run(server, access, &Task::Restore { backup: backup.into(), members }, &mut require_wanted)
             .map_err(std::io::Error::other)
     };
     Ok(host.fill_directory(to, restore)?)

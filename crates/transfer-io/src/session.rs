@@ -9,7 +9,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use stead_client::Client;
 use stead_io::channel::{Channel, Frame, Watcher};
-use stead_transfer::protocol::{Answer, Hello, Order, VERSION};
+use stead_transfer::protocol::{Answer, Hello, Order, VERSION, VERSION_WITHOUT_PRELOAD};
 use stead_transfer::{Failure, FailureKind};
 
 /// The last part of the path at which a machine takes sessions.
@@ -38,7 +38,7 @@ impl Route {
 pub type Dial = Box<dyn Fn(Route) -> Result<Option<UnixStream>> + Send>;
 
 pub enum Session {
-    Current(Channel),
+    Current { channel: Channel, version: u32 },
     Version1(Box<version1::Translator>),
 }
 
@@ -53,19 +53,21 @@ pub fn failure_of(error: &anyhow::Error) -> Failure {
     kind.because(format!("{error:#}"))
 }
 
-/// Both sides begin a session with this.
-pub fn greet(socket: UnixStream) -> Result<Channel> {
-    let channel = Channel::new(socket)?;
+/// Both sides begin a session with this. Returns the other side's version.
+pub fn greet(channel: &Channel) -> Result<u32> {
     channel.send(&Hello { version: VERSION })?;
     let Hello { version } = channel.frame()?.message()?;
-    ensure!(version >= VERSION, "version {version} of the protocol is not served at this route");
-    Ok(channel)
+    ensure!(version >= VERSION_WITHOUT_PRELOAD, "version {version} of the protocol is not served at this route");
+    Ok(version)
 }
 
 impl Session {
     pub fn open(dial: Dial) -> Result<Session> {
         Ok(match dial(Route::Transfers)? {
-            Some(socket) => Session::Current(greet(socket)?),
+            Some(socket) => {
+                let channel = Channel::new(socket)?;
+                Session::Current { version: greet(&channel)?, channel }
+            }
             None => Session::Version1(Box::new(version1::Translator::new(dial))),
         })
     }
@@ -78,13 +80,17 @@ impl Session {
     }
 
     pub fn call(&mut self, order: Order, watcher: Watcher) -> Result<Answer> {
+        let can_preload = matches!(self, Session::Current { version, .. } if *version > VERSION_WITHOUT_PRELOAD);
+        if matches!(order, Order::Preload { .. }) && !can_preload {
+            return Ok(Answer::Done);
+        }
         self.send(order)?;
         self.receive(watcher)
     }
 
     pub fn send(&mut self, order: Order) -> Result<()> {
         match self {
-            Session::Current(channel) => channel.send(&order),
+            Session::Current { channel, .. } => channel.send(&order),
             Session::Version1(translator) => translator.send(order),
         }
     }
@@ -102,14 +108,14 @@ impl Session {
     /// The data of a move passes here.
     pub fn channel(&self) -> Result<&Channel> {
         match self {
-            Session::Current(channel) => Ok(channel),
+            Session::Current { channel, .. } => Ok(channel),
             Session::Version1(translator) => translator.channel.as_ref().context("no order was given"),
         }
     }
 
     pub fn answer_in(&self, frame: Frame) -> Result<Answer> {
         match self {
-            Session::Current(_) => Ok(frame.message::<Result<Answer, Failure>>()??),
+            Session::Current { .. } => Ok(frame.message::<Result<Answer, Failure>>()??),
             Session::Version1(translator) => (translator.decode)(frame),
         }
     }

@@ -8,6 +8,7 @@ mod group_snapshot;
 mod hooks;
 mod moves;
 pub mod opening;
+mod preload;
 mod repository;
 pub mod set_backup;
 mod set_restore;

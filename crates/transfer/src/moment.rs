@@ -177,7 +177,7 @@ impl Directory {
 }
 
 /// The objects that an inventory reads, each with its kind, for a machine that does not have them.
-fn objects_for_machines(snapshot: &Snapshot) -> Vec<(String, Value)> {
+pub(crate) fn objects_for_machines(snapshot: &Snapshot) -> Vec<(String, Value)> {
     let statics = snapshot.list(VOLUME, "").filter(|volume| !stead_control::is_directory(volume));
     let namespaces: BTreeSet<_> = statics
         .filter_map(|volume| stead_control::facts::volume::claim_of(volume))

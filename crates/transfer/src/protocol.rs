@@ -23,8 +23,9 @@ use crate::manifest::{Manifest, Volume};
 use crate::repository::{Access, Backup, Report, Retention};
 use crate::{Failure, FailureKind, Result};
 
-/// Version 1 had no [`Hello`], and routes of its own.
-pub const VERSION: u32 = 2;
+/// Version 1 had no [`Hello`], and routes of its own. Version 2 had no [`Order::Preload`].
+pub const VERSION: u32 = 3;
+pub const VERSION_WITHOUT_PRELOAD: u32 = 2;
 
 /// Each side names the newest version that it knows, and both speak the older one.
 #[derive(Serialize, Deserialize)]
@@ -34,6 +35,11 @@ pub struct Hello {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub enum Order {
+    /// Uploads the changed files of volumes while their pods run, so that the copies for this repository stay small.
+    Preload {
+        access: Access,
+        volumes: LiveVolumes,
+    },
     /// Copies what has changed since the last such order, while the pods run.
     Copy(Selection),
     /// Keeps the containers of the copied volumes from starting and stopping.
@@ -111,6 +117,14 @@ pub enum Order {
         #[serde(default)]
         of_snapshots: bool,
     },
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub enum LiveVolumes {
+    /// By their names.
+    OfNode { node: String, excluded: BTreeMap<String, Exclusions> },
+    /// As in [`Selection::All`].
+    All { objects: Vec<(String, Value)> },
 }
 
 /// The volumes that a machine copies.

@@ -187,6 +187,7 @@ pub(super) fn guard(ctx: &Context, request: &Request, pending: &PendingWrite) ->
         "drillResult",
         "companions",
         "coordination",
+        "preloading",
         "lastProvenRestoreTime",
         "wasChecked",
         "check",

@@ -192,7 +192,7 @@ impl Bucket {
 
 #[derive(Debug, PartialEq)]
 struct Page {
-    files: Vec<(String, u64)>,
+    files: Vec<super::Listed>,
     next: Option<String>,
 }
 
@@ -207,7 +207,8 @@ fn parse_page(text: &str) -> Option<Page> {
     for object in root.children().filter(|child| child.has_tag_name("Contents")) {
         let name = field(object, "Key")?.rsplit('/').next()?;
         if !name.is_empty() {
-            files.push((name.to_owned(), field(object, "Size")?.parse().ok()?));
+            let version = ["ETag", "LastModified"].map(|name| field(object, name).unwrap_or_default()).concat();
+            files.push(super::Listed { name: name.into(), size: field(object, "Size")?.parse().ok()?, version });
         }
     }
     let next = field(root, "NextContinuationToken").map(str::to_owned);
@@ -215,7 +216,7 @@ fn parse_page(text: &str) -> Option<Page> {
 }
 
 impl super::Files for Bucket {
-    fn list(&self, path: &str) -> Result<Vec<(String, u64)>> {
+    fn list(&self, path: &str) -> Result<Vec<super::Listed>> {
         let first = format!("?list-type=2&prefix={}", utf8_percent_encode(&format!("{}{path}", self.prefix), IN_QUERY));
         let mut target = first.clone();
         let mut found = Vec::new();
@@ -276,8 +277,14 @@ mod tests {
                 "<ListBucketResult xmlns='http://doc.s3.amazonaws.com/2006-03-01'>{inner}</ListBucketResult>"
             ))
         };
-        let files = "<Contents><Key>a/keys/</Key></Contents><Contents><Key>a/keys/b</Key><Size>7</Size></Contents>";
-        assert_eq!(page(files), Some(Page { files: vec![("b".into(), 7)], next: None }));
+        let files = "<Contents><Key>a/keys/</Key></Contents><Contents><Key>a/keys/b</Key><Size>7</Size><ETag>e</ETag></Contents>";
+        assert_eq!(
+            page(files),
+            Some(Page {
+                files: vec![super::super::Listed { name: "b".into(), size: 7, version: "e".into() }],
+                next: None
+            })
+        );
         assert_eq!(page("<IsTruncated>true</IsTruncated>"), None);
         assert_eq!(page("<NextContinuationToken>x</NextContinuationToken>").unwrap().next.unwrap(), "x");
         assert_eq!(parse_page("<html>Sign in</html>"), None);

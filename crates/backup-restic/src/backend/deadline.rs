@@ -31,7 +31,7 @@ impl Deadline {
 }
 
 impl Files for Deadline {
-    fn list(&self, path: &str) -> Result<Vec<(String, u64)>> {
+    fn list(&self, path: &str) -> Result<Vec<super::Listed>> {
         self.run(path, Directory::list)
     }
 

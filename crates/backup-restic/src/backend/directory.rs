@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
 pub struct Directory(pub PathBuf);
 
 impl super::Files for Directory {
-    fn list(&self, path: &str) -> Result<Vec<(String, u64)>> {
+    fn list(&self, path: &str) -> Result<Vec<super::Listed>> {
         let (mut found, mut left) = (Vec::new(), vec![self.0.join(path)]);
         while let Some(path) = left.pop() {
             match fs::metadata(&path) {
@@ -28,7 +28,12 @@ impl super::Files for Directory {
                 Ok(meta) if meta.is_dir() => {
                     fs::read_dir(path)?.try_for_each(|entry| entry.map(|entry| left.push(entry.path())))?;
                 }
-                meta => found.push((path.file_name().unwrap_or_default().display().to_string(), meta?.len())),
+                Ok(meta) => found.push(super::Listed {
+                    name: path.file_name().unwrap_or_default().display().to_string(),
+                    size: meta.len(),
+                    version: format!("{}.{}", meta.ctime(), meta.ctime_nsec()),
+                }),
+                Err(error) => return Err(error.into()),
             }
         }
         Ok(found)

@@ -44,6 +44,16 @@ pub struct MemberCopy {
     pub to: String,
     /// No pod has used the volume yet, so its directory may be missing.
     pub is_unused: bool,
+    /// Set if the copy serves only an upload, and may be thin. A machine of an earlier release copies all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upload: Option<Upload>,
+}
+
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct Upload {
+    /// Its id.
+    pub repository: String,
+    pub excluded: stead_kinds::persistentvolume::exclusions::Exclusions,
 }
 
 #[derive(Clone, Debug, PartialEq)]

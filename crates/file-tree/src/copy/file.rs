@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::Path;
 
-use rustix::fs::{AtFlags, FallocateFlags, SeekFrom, Stat, Timespec, Timestamps, XattrFlags};
+use rustix::fs::{AtFlags, FallocateFlags, Mode, OFlags, SeekFrom, Stat, Timespec, Timestamps, XattrFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +23,11 @@ pub fn reflink(from: &File, to: &File) -> rustix::io::Result<()> {
         rustix::fs::ftruncate(to, size.unsigned_abs())?;
     }
     rustix::fs::ioctl_ficlone(to, from)
+}
+
+/// A new file without a name, which goes when it is closed or its process dies.
+pub fn unnamed_in(directory: &Path) -> io::Result<File> {
+    Ok(rustix::fs::open(directory, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR)?.into())
 }
 
 /// Copies a file's data and holes. Only what differs is written.
@@ -84,7 +89,7 @@ pub fn punch(file: &File, hole: Range<u64>) -> io::Result<bool> {
     }
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Attributes {
     pub owner: (u32, u32),
     pub mode: u32,

@@ -19,7 +19,8 @@ use rustix::io::Errno;
 use super::changes::{Changes, Handle};
 use super::file::Attributes;
 use super::target::{New, Target};
-use super::{Copied, Exclusions, Stamps, Uncopied, Writers, named};
+use super::{Copied, Exclusions, Writers, named};
+use crate::ledger::{FileId, Version};
 
 /// Directories within directories.
 const DEPTH_MAX: usize = 256;
@@ -36,8 +37,6 @@ pub struct Pass<'a> {
 pub struct Mirror {
     root: Entry,
     pub excluded: Exclusions,
-    /// The files that need no copy while they stay as they are.
-    stored: Stamps,
 }
 
 #[derive(Default)]
@@ -45,8 +44,6 @@ struct Entry {
     name: CString,
     /// `None`: the copy has nothing of this name.
     source: Option<Source>,
-    /// What stands for the file, if the copy does without it.
-    uncopied: Option<Box<Uncopied>>,
     children: Vec<Entry>,
     /// Whether this pass has to look at it, or at something below it.
     is_due: bool,
@@ -61,7 +58,7 @@ struct Source {
     size: u64,
     has_links: bool,
     /// Its change time, if that had settled.
-    changed: Option<(i64, u64)>,
+    changed: Option<i128>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -76,23 +73,34 @@ impl Inode {
     }
 }
 
-impl Mirror {
-    pub fn without(excluded: Exclusions, stored: Stamps) -> Mirror {
-        Mirror { root: Entry::default(), excluded, stored }
+/// Tells the [`Version`] of each file of one tree.
+pub struct Versions {
+    device: u64,
+    settled_before: Timestamp,
+}
+
+impl Versions {
+    pub fn below(root: &File, settled_before: Timestamp) -> io::Result<Versions> {
+        // No page of a tmpfs is ever written back, so a write through a mapping may change no time.
+        let has_times = rustix::fs::fstatfs(root)?.f_type != libc::TMPFS_MAGIC;
+        let settled_before = if has_times { settled_before } else { Timestamp::MIN };
+        Ok(Versions { device: rustix::fs::fstat(root)?.st_dev, settled_before })
     }
 
-    pub fn stamps(&self, from: &Path) -> Stamps {
-        let mut stamps = Stamps::new(from);
-        let mut left = vec![(PathBuf::new(), &self.root)];
-        while let Some((path, entry)) = left.pop() {
-            left.extend(
-                entry.children.iter().map(|child| (path.join(OsStr::from_bytes(child.name.to_bytes())), child)),
-            );
-            if let Some(Source { kind: FileType::RegularFile, changed: Some(changed), inode, .. }) = entry.source {
-                stamps.add(&path, inode.number, changed, entry.uncopied.as_deref());
-            }
-        }
-        stamps
+    pub fn of(&self, stat: &Stat) -> Version {
+        let device = if stat.st_dev == self.device { 0 } else { stat.st_dev };
+        let changed = Some(change_time(stat)).filter(|time| *time < self.settled_before.as_nanosecond());
+        Version { file: FileId { device, inode: stat.st_ino }, size: stat.st_size.unsigned_abs(), changed }
+    }
+}
+
+fn change_time(stat: &Stat) -> i128 {
+    i128::from(stat.st_ctime) * 1_000_000_000 + i128::from(stat.st_ctime_nsec)
+}
+
+impl Mirror {
+    pub fn without(excluded: Exclusions) -> Mirror {
+        Mirror { root: Entry::default(), excluded }
     }
 
     /// Whether the last pass has copied the directory that has this name now.
@@ -125,18 +133,8 @@ impl Mirror {
         let is_replaced = self.root.source.is_none_or(|source| source.inode != Inode::of(&stat));
         let nothing_known = Changes::default();
         self.root.mark_due(if is_replaced { &nothing_known } else { pass.changes }, pass.writers);
-        // No page of a tmpfs is ever written back, so a write through a mapping may change no time.
-        let has_times = rustix::fs::fstatfs(&root)?.f_type != libc::TMPFS_MAGIC;
-        let mut walk = Walk {
-            pass,
-            from,
-            to,
-            has_times,
-            excluded: &self.excluded,
-            stored: &self.stored,
-            target,
-            links: HashMap::new(),
-        };
+        let versions = Versions::below(&root, pass.settled_before)?;
+        let mut walk = Walk { pass, from, to, versions, excluded: &self.excluded, target, links: HashMap::new() };
         walk.directory(&root, &stat, &mut self.root, to, 0)
     }
 }
@@ -162,9 +160,8 @@ struct Walk<'a> {
     pass: &'a Pass<'a>,
     from: &'a Path,
     to: &'a Path,
-    has_times: bool,
+    versions: Versions,
     excluded: &'a Exclusions,
-    stored: &'a Stamps,
     target: &'a mut dyn Target,
     /// The copy of the first name of each file with several names.
     links: HashMap<Inode, PathBuf>,
@@ -173,29 +170,20 @@ struct Walk<'a> {
 impl Walk<'_> {
     fn source(&self, stat: &Stat, handle: Option<Handle>) -> Source {
         let kind = FileType::from_raw_mode(stat.st_mode);
-        let changed = Timestamp::new(stat.st_ctime, stat.st_ctime_nsec as i32);
-        let is_settled = self.has_times && changed.is_ok_and(|changed| changed < self.pass.settled_before);
         Source {
             inode: Inode::of(stat),
             kind,
             handle,
             size: stat.st_size.unsigned_abs(),
             has_links: kind != FileType::Directory && stat.st_nlink > 1,
-            changed: is_settled.then_some((stat.st_ctime, stat.st_ctime_nsec)),
+            changed: self.versions.of(stat).changed,
         }
     }
 
     fn is_unchanged(&self, entry: &Entry, stat: &Stat) -> bool {
-        let now = (Inode::of(stat), stat.st_size.unsigned_abs(), Some((stat.st_ctime, stat.st_ctime_nsec)));
+        let now = (Inode::of(stat), stat.st_size.unsigned_abs(), Some(change_time(stat)));
         entry.source.is_some_and(|source| (source.inode, source.size, source.changed) == now)
             && !self.pass.writers.has_mapped(stat.st_ino)
-    }
-
-    fn is_stored(&self, stat: &Stat, to: &Path) -> bool {
-        !self.stored.is_empty()
-            && FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile
-            && stat.st_nlink == 1
-            && to.strip_prefix(self.to).is_ok_and(|inner| self.stored.has(inner, stat))
     }
 
     fn directory(&mut self, from: &File, stat: &Stat, entry: &mut Entry, to: &Path, depth: usize) -> io::Result<()> {
@@ -246,19 +234,11 @@ impl Walk<'_> {
         }
         if let Some(first) = self.links.get(&inode).filter(|_| stat.st_nlink > 1) {
             self.target.link(first, to)?;
-            entry.uncopied = None;
             // Should the first name go, this one is compared.
             entry.source = Some(Source { changed: None, ..self.source(&stat, None) });
             return Ok(true);
         }
-        if entry.source.is_none() && self.is_stored(&stat, to) {
-            let Some(file) = open(parent, &entry.name, &stat)? else { return Ok(false) };
-            let attributes = Attributes::read(&reached(parent, &entry.name), &stat)?;
-            entry.uncopied = Some(Box::new(Uncopied { size: stat.st_size.unsigned_abs(), attributes }));
-            entry.source = Some(self.source(&stat, Handle::of(file.as_fd(), c"")));
-        }
         if !self.is_unchanged(entry, &stat) {
-            entry.uncopied = None;
             let Some(handle) = self.file(parent, &entry.name, &stat, to)? else { return Ok(false) };
             entry.source = Some(self.source(&stat, handle));
         }
@@ -273,7 +253,7 @@ impl Walk<'_> {
         let handle = match FileType::from_raw_mode(stat.st_mode) {
             FileType::RegularFile => {
                 let Some(from) = open(parent, name, stat)? else { return Ok(None) };
-                self.target.contents(&from, to)?;
+                self.target.contents(&from, self.versions.of(stat), to)?;
                 Handle::of(from.as_fd(), c"")
             }
             FileType::Symlink => {
@@ -320,7 +300,6 @@ fn list(from: &File, entry: &mut Entry, target: &mut dyn Target, to: &Path) -> i
 
 fn forget(entry: &mut Entry, target: &mut dyn Target, to: &Path) -> io::Result<()> {
     (entry.source, entry.children) = (None, Vec::new());
-    entry.uncopied = None;
     target.remove(to)
 }
 
@@ -333,7 +312,7 @@ fn open(parent: &File, name: &CStr, stat: &Stat) -> io::Result<Option<File>> {
 }
 
 /// `None` for the errors of a name that was removed, or given to a file of another kind.
-fn unless_gone<T>(outcome: rustix::io::Result<T>) -> io::Result<Option<T>> {
+pub fn unless_gone<T>(outcome: rustix::io::Result<T>) -> io::Result<Option<T>> {
     match outcome {
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NXIO | Errno::INVAL) => Ok(None),
         outcome => Ok(Some(outcome?)),

@@ -14,8 +14,9 @@ use super::file::Attributes;
 use super::mirror::{Mirror, Pass};
 use super::receive::{BLOCK_BYTES, Step};
 use super::survey::{Block, Finding, read_blocks, write_line};
-use super::target::{New, Target};
+use super::target::{New, Target, first_below};
 use super::{UNSETTLED, Writers, sync_file_systems};
+use crate::ledger::Version;
 
 /// A line of a survey has at most one path.
 const FINDING_BYTES_MAX: u64 = 1 << 20;
@@ -114,12 +115,6 @@ struct Remote<'a> {
     block: Vec<u8>,
 }
 
-/// The first key that is this path or below it.
-fn first_below<T>(map: &BTreeMap<PathBuf, T>, path: &Path) -> Option<PathBuf> {
-    let (first, _) = map.range(path.to_owned()..).next()?;
-    first.starts_with(path).then(|| first.clone())
-}
-
 fn remove_below<T>(map: &mut BTreeMap<PathBuf, T>, path: &Path) {
     while let Some(first) = first_below(map, path) {
         map.remove(&first);
@@ -163,7 +158,7 @@ impl Target for Remote<'_> {
         self.send(&Step::Attributes(path.into(), attributes))
     }
 
-    fn contents(&mut self, from: &File, path: &Path) -> io::Result<()> {
+    fn contents(&mut self, from: &File, _: Version, path: &Path) -> io::Result<()> {
         if self.leftovers.remove(path) == Some(Leftover::Directory) {
             self.remove(path)?;
         }

@@ -1,5 +1,6 @@
 //! What a pass does to a copy, and how that is done on this machine. `send.rs` does it on another.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::file::{self, Attributes};
 use super::remove;
+use crate::ledger::Version;
 use crate::room::{ENTRY_BYTES, Room};
 
 #[derive(Serialize, Deserialize)]
@@ -25,9 +27,15 @@ pub trait Target {
     /// Replaces what has this name.
     fn create(&mut self, path: &Path, new: New) -> io::Result<()>;
     fn link(&mut self, first: &Path, path: &Path) -> io::Result<()>;
-    fn contents(&mut self, from: &File, path: &Path) -> io::Result<()>;
+    fn contents(&mut self, from: &File, version: Version, path: &Path) -> io::Result<()>;
     fn attributes(&mut self, path: &Path, attributes: Attributes) -> io::Result<()>;
     fn remove(&mut self, path: &Path) -> io::Result<()>;
+}
+
+/// The first key that is this path or below it.
+pub fn first_below<T>(map: &BTreeMap<PathBuf, T>, path: &Path) -> Option<PathBuf> {
+    let (first, _) = map.range(path.to_owned()..).next()?;
+    first.starts_with(path).then(|| first.clone())
 }
 
 pub struct Local {
@@ -63,7 +71,7 @@ impl Target for Local {
         remove(path).and_then(|()| fs::hard_link(first, path))
     }
 
-    fn contents(&mut self, from: &File, path: &Path) -> io::Result<()> {
+    fn contents(&mut self, from: &File, _: Version, path: &Path) -> io::Result<()> {
         self.room.take(ENTRY_BYTES)?;
         let to = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
         let Err(error) = file::reflink(from, &to) else { return Ok(()) };

@@ -169,42 +169,6 @@ fn steps_of_another_machine_stay_in_the_directory() {
 }
 
 #[test]
-fn a_copy_does_without_stored_files_for_as_long_as_they_stay_the_same() {
-    use std::io::Read;
-
-    let scratch = Scratch::new("copy-stored");
-    let from = scratch.path().join("from");
-    shell(
-        scratch.path(),
-        "mkdir -p from/d; cd from/d; for f in same before during linked gone; do echo old > $f; done",
-    );
-    // Only a file that has been at rest for this long gets a stamp.
-    std::thread::sleep(UNSETTLED.unsigned_abs());
-    let copy = |name: &str, stored: Stamps, meanwhile: &str| {
-        let to = scratch.path().join(name);
-        let mut copies = Copies::default();
-        copies.add_without(&from, &to, Exclusions::default(), stored).unwrap();
-        copies.catch_up().unwrap();
-        shell(&from, meanwhile);
-        copies.settle(&Writers::default()).unwrap();
-        let stamps = copies.stamps(&to);
-        assert_eq!(copies.finish().unwrap()[&to], Copied { files: 5, bytes: 20 });
-        stamps
-    };
-    let first = copy("first", Stamps::default(), "true");
-    shell(&from, "echo new > d/before");
-    let second = copy("second", first, "cd d; echo new > during; ln linked also; rm gone");
-    assert_eq!(shell(scratch.path(), "cd second/d; grep . * | xargs"), "also:old before:new during:new linked:old\n");
-    assert_eq!(Vec::from_iter(second.uncopied_in(Path::new("d"))), ["same"]);
-
-    let open = || second.original(Path::new("d/same"));
-    assert_eq!(io::read_to_string(open().unwrap()).unwrap(), "old\n");
-    let mut opened = open().unwrap();
-    shell(&from, "echo new > d/same");
-    assert!(opened.read(&mut [0; 4]).is_err() && open().is_err());
-}
-
-#[test]
 #[ignore = "needs root"]
 fn a_new_sender_goes_on_wherever_the_stream_was_cut() {
     let files = "mkdir -p a/in b; echo 1 > a/in/x; echo 2 > b/y; echo 3 > c; ln c d; ln -s c e; echo 4 > f; \

@@ -85,7 +85,7 @@ impl Host {
         if disks::disk_of(name_of(path)).is_some() {
             self.require_volume(path, Reason::FailedMount)?;
         }
-        if path.is_dir() {
+        if path.is_dir() || crate::workspace::thin_path(path).is_dir() {
             return Ok(Observation::DirectoryFound { path: path.to_path_buf() });
         }
         let name = name_of(path);
@@ -165,9 +165,9 @@ impl Host {
         self.require_volume(&path, Reason::FailedMount).map(|()| path).map_err(|fault| io::Error::other(fault.message))
     }
 
-    /// Where the [`copy::Stamps`] of a snapshot are kept for its backup.
-    pub fn stamps_file(&self, name: &str) -> PathBuf {
-        self.paths.data.join("stamps").join(name)
+    /// The directory with a volume's [`stead_file_tree::ledger::Ledger`] for each repository.
+    pub fn ledgers_of(&self, volume: &str) -> PathBuf {
+        self.paths.data.join("ledgers").join(volume)
     }
 
     /// Makes the directory of a volume that no pod has used.
@@ -218,15 +218,6 @@ impl Host {
 
     pub fn can_enforce_sizes(&self, disk: Option<&str>) -> bool {
         self.volumes_on(disk).is_ok_and(|volumes| mount::quota::is_possible(&volumes))
-    }
-
-    /// Adds one volume of a group to its copies, in place of what an earlier attempt has left.
-    pub fn copy_member(&self, copies: &mut Copies, from: &str, to: &str, is_unused: bool) -> io::Result<()> {
-        self.delete_volume(to)?;
-        if is_unused {
-            self.make_volume(from)?;
-        }
-        copies.add(&self.paths.volume(from), &self.paths.volume(to))
     }
 
     /// Deletes the directory of a volume or a snapshot.

@@ -214,7 +214,11 @@ impl Store<'_> {
     /// Takes the name from a directory in one step, so that neither a backup nor a pod finds half of it.
     pub(super) fn set_aside(&mut self, path: &Path) -> io::Result<()> {
         let aside = copy::partial(path);
-        let _ = fs::remove_file(self.host.stamps_file(name_of(path)));
+        let _ = record::remove_all(&self.host.ledgers_of(name_of(path)));
+        let thin = crate::workspace::thin_path(path);
+        if thin.exists() {
+            self.set_aside(&thin)?;
+        }
         if !exists(path)? {
             // An interrupted deletion or copy may have left this.
             if exists(&aside)? {

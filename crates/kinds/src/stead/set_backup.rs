@@ -169,6 +169,8 @@ pub struct BackupStatus {
     /// The cluster that has made the backup. Only the record in a SetRestore's status has this.
     #[cfg_attr(test, schemars(skip))]
     pub cluster: Option<String>,
+    /// While it is Pending: the claims whose files are uploaded ahead, before any hook runs. The list is empty afterwards.
+    pub preloading: Option<Vec<String>>,
     /// How much is uploaded.
     pub progress: Option<String>,
     /// Why the repository does not have it.
@@ -222,6 +224,14 @@ impl SetBackup {
 }
 
 impl BackupStatus {
+    pub fn is_preloading(&self) -> bool {
+        self.phase == Phase::Pending && self.preloading.as_ref().is_some_and(|claims| !claims.is_empty())
+    }
+
+    pub fn has_begun(&self) -> bool {
+        self.phase != Phase::Pending || self.preloading.is_some()
+    }
+
     /// The moment of its data. Earlier releases have recorded only the start.
     pub fn time(&self) -> Option<Timestamp> {
         self.data_time.or(self.start_time)

@@ -156,6 +156,8 @@ impl World {
         let machine = &mut self.machines[index];
         match order {
             Order::Move(order) => return self.obey_move(index, session, order, waited),
+            // It changes no data that the model has.
+            Order::Preload { .. } => {}
             Order::Copy(selection) => session.copy(machine, selection, self.now)?,
             Order::CloseGates => {
                 let is_busy = session.copies.keys().any(|volume| machine.is_starting_on(volume))
@@ -177,7 +179,11 @@ impl World {
             }
             Order::Release => session.pause = Pause::Running,
             Order::ReserveSnapshots(members) => {
-                if machine.sessions.values().any(|other| other.members.iter().any(|member| members.contains(member))) {
+                if machine
+                    .sessions
+                    .values()
+                    .any(|other| other.members.iter().any(|member| members.iter().any(|own| own.to == member.to)))
+                {
                     return Poll::Ready(Err(FailureKind::Busy.because("an earlier attempt has not ended")));
                 }
                 session.members.clone_from(members);

@@ -11,7 +11,7 @@ use super::lifecycle;
 use crate::terminal::confirm::{Consent, warn_of};
 
 /// What Stead keeps in a data directory, up to the first dot of each name.
-const OWN: [&str; 14] = [
+const OWN: [&str; 15] = [
     "",
     "cluster",
     "images",
@@ -22,6 +22,7 @@ const OWN: [&str; 14] = [
     "nodes",
     "pki",
     "registry",
+    "repository-cache",
     "run",
     "sandbox",
     "store",

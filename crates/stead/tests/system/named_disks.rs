@@ -349,3 +349,29 @@ fn pods_and_moves_go_where_the_disk_has_room() {
     cluster.stead(&format!("volume adopt {volume} --node node-0")).ok();
     cluster.eventually("stead volume list --data-dir data | grep 'data-db-0 *| node-0 .* 2Mi'");
 }
+
+#[test]
+fn a_disk_that_is_nine_tenths_full_is_backed_up() {
+    let cluster = &sets::cluster("nearly-full", 1);
+    let _mounted = Mounted(cluster);
+    cluster.sh("mkdir mnt-data; truncate -s 300M image; mkfs.ext4 -q -m 0 image && mount image mnt-data").ok();
+    cluster.stead("disk add ssd mnt-data").ok();
+    let mut set = database_with_one_claim(cluster);
+    set["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"] = json!("100Mi");
+    // This write comes after the upload of the live files.
+    set["metadata"]["annotations"]["stead.local/before-snapshot"] =
+        json!("date | dd of=/data/table bs=1M seek=30 conv=notrunc");
+    sets::roll_out(cluster, &set);
+    cluster.kubectl("exec db-0 -- dd if=/dev/zero of=/data/table bs=1M count=60").ok();
+    cluster
+        .sh("sync -f mnt-data; fallocate -l $(($(df --output=avail mnt-data | tail -1) - 26000))K mnt-data/filler")
+        .ok();
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    for what in ["sts/db", ""] {
+        let said = cluster.stead(&format!("backup {what} --to disk")).says("wrote ");
+        let name = said.split("wrote ").nth(1).unwrap().split(' ').next().unwrap();
+        cluster.stead(&format!("backup --extract disk --backup {name} --claim default/data-db-0 --to {name}")).ok();
+        cluster.sh(&format!("cmp {name}/data-db-0/table mnt-data/*/*/volumes/pvc-*/table")).ok();
+    }
+    cluster.eventually("! ls -d mnt-data/*/*/volumes/.thin-*");
+}

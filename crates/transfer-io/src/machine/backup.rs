@@ -7,9 +7,9 @@ use std::{fs, io};
 
 use anyhow::{Context, Result, ensure};
 use stead_backup_format::inventory::{self, Inventory};
-use stead_backup_restic::{Access, Backup, Member, Task};
+use stead_backup_restic::{Access, Backup, Source, Task};
 use stead_control::names::VOLUME;
-use stead_file_tree::copy::{Copies, Stamps};
+use stead_file_tree::copy::Copies;
 use stead_host::workspace::Workspace;
 use stead_io::channel::Channel;
 use stead_json::Value;
@@ -22,6 +22,7 @@ use stead_transfer::manifest::{self, Gap, Volume};
 use stead_transfer::moment::volumes_changed;
 use stead_transfer::protocol::{Answer, Destination};
 
+use super::preload::{keeper_of, ledger_of_member};
 use crate::{Server, repository};
 
 pub struct Staging<'a> {
@@ -58,11 +59,10 @@ impl<'a> Staging<'a> {
         matches!(self.destination, Destination::Repository { may_leave_out: true, .. })
     }
 
-    /// The directory with the stamps of the last backup into the repository. They are only a guess at what that has.
-    fn last_stamps(&self) -> Option<PathBuf> {
+    /// With a ledger, the copy of the member is thin.
+    fn ledger(&self, member: &str) -> Option<PathBuf> {
         let Destination::Repository { id: Some(id), .. } = &self.destination else { return None };
-        let host = self.server.hosts().values().next()?;
-        id.bytes().all(|byte| byte.is_ascii_hexdigit()).then(|| host.stamps_file(&format!("repository-{id}")))
+        ledger_of_member(self.server, member, id)
     }
 
     fn take_inventory(&mut self) -> Result<Inventory> {
@@ -108,7 +108,7 @@ impl<'a> Staging<'a> {
 
     /// A volume is copied onto its own disk, where the two can share their blocks.
     fn new_place(&self, member: &str) -> Result<PathBuf> {
-        let node = manifest::node_of(member).or(self.server.hosts().keys().next().map(String::as_str));
+        let node = keeper_of(self.server, member);
         let root = match (node, &self.destination) {
             (None, _) | (_, Destination::Archive { is_in_one_directory: true, .. }) => self.workspace.directory(),
             (Some(node), _) => self.workspace.beside_volume(node, name_of(Path::new(member)))?,
@@ -130,8 +130,7 @@ impl<'a> Staging<'a> {
         for (member, source) in sources {
             if !self.places.contains_key(&member) {
                 let place = self.new_place(&member)?;
-                let stored = self.last_stamps().and_then(|all| Stamps::read(&all.join(flat(&member))).ok());
-                copies.add_without(&source.path, &place, source.excluded, stored.unwrap_or_default())?;
+                copies.add_without(&source.path, &place, source.excluded, self.ledger(&member))?;
                 self.places.insert(member, place);
             }
         }
@@ -162,19 +161,23 @@ impl<'a> Staging<'a> {
         }
     }
 
-    pub fn save(mut self, copies: Copies, channel: &Channel, access: &Access, backup: &Backup) -> Result<Vec<Volume>> {
+    pub fn save(
+        mut self,
+        mut copies: Copies,
+        channel: &Channel,
+        access: &Access,
+        backup: &Backup,
+    ) -> Result<Vec<Volume>> {
         let mut members = Vec::new();
-        let all_stamps = self.workspace.directory().join("stamps");
-        let last_stamps = self.last_stamps();
-        // A wrong guess may fail this backup, but not the next one.
-        let _ = last_stamps.as_ref().map(stead_io::tree::remove);
-        for (name, path) in self.places.clone() {
-            if copies.failure(&path).is_some() {
-                continue;
-            }
-            let stamps = all_stamps.join(flat(&name));
-            copies.stamps(&path).write(&stamps)?;
-            members.push(Member { name: self.unique(&name), path, stamps: Some(stamps) });
+        copies.complete()?;
+        for (name, path) in self.places.iter().filter(|(_, path)| copies.failure(path).is_none()) {
+            let is_thin = self.ledger(name).is_some();
+            members.push(Source {
+                name: self.unique(name),
+                path: path.clone(),
+                excluded: copies.exclusions(path),
+                is_thin,
+            });
         }
         let mut volumes =
             std::mem::take(&mut self.inventory).complete(copies, &self.places, Copies::finish_without_sync)?;
@@ -184,58 +187,40 @@ impl<'a> Staging<'a> {
         }
         while !members.is_empty() {
             let task = Task::Save { backup: backup.clone(), members: members.clone() };
-            let Err(error) = repository::run::<u64>(access, &task, &mut |progress| channel.report(progress)) else {
+            let Err(error) =
+                repository::run::<u64>(self.server, access, &task, &mut |progress| channel.report(progress))
+            else {
                 break;
             };
             if !self.may_leave_out() || !leave_out_unreadable(channel, &mut members, &mut volumes)? {
                 return Err(error);
             }
         }
-        if let Some(place) = last_stamps {
-            let _ = fs::create_dir_all(&place).and_then(|()| fs::rename(all_stamps, &place));
-        }
         Ok(volumes)
     }
 }
 
 /// A copy that shares the blocks of its source shows a bad one only when it is read. Returns whether one has.
-fn leave_out_unreadable(channel: &Channel, members: &mut Vec<Member>, volumes: &mut [Volume]) -> Result<bool> {
+fn leave_out_unreadable(channel: &Channel, members: &mut Vec<Source>, volumes: &mut [Volume]) -> Result<bool> {
     let count = members.len();
     for member in std::mem::take(members) {
         // This fails when nobody waits for the backup any more.
         channel.require_peer()?;
         let volume = volumes.iter_mut().find(|volume| volume.member.as_ref() == Some(&member.name));
-        match volume.zip(read_through(&member.path).err()) {
-            Some((volume, error)) => {
-                volume.leave_out(Gap::Unreadable, &format!("{error:#}"));
-                // The next backup must not take its files for stored.
-                member.stamps.map_or(Ok(()), fs::remove_file)?;
-            }
+        match volume.zip(read_through(&member).err()) {
+            Some((volume, error)) => volume.leave_out(Gap::Unreadable, &format!("{error:#}")),
             None => members.push(member),
         }
     }
     Ok(members.len() < count)
 }
 
-/// The name of a file for a member.
-fn flat(member: &str) -> String {
-    member.replace('/', "-")
-}
-
-/// Reads each file of a directory that nobody changes.
-fn read_through(root: &Path) -> Result<()> {
-    let mut left = vec![PathBuf::new()];
-    while let Some(directory) = left.pop() {
-        for entry in fs::read_dir(root.join(&directory))? {
-            let entry = entry?;
-            let inner = directory.join(entry.file_name());
-            if entry.file_type()?.is_dir() {
-                left.push(inner);
-            } else if entry.file_type()?.is_file() {
-                let read = fs::File::open(entry.path()).and_then(|mut file| io::copy(&mut file, &mut io::sink()));
-                read.with_context(|| format!("read {}", inner.display()))?;
-            }
-        }
+/// Reads all data that a copy has.
+fn read_through(copy: &Source) -> Result<()> {
+    for (path, contents) in copy.outline()?.files() {
+        let Some(staged) = &contents.staged else { continue };
+        let read = fs::File::open(copy.path.join(staged)).and_then(|mut file| io::copy(&mut file, &mut io::sink()));
+        read.with_context(|| format!("read {}", path.display()))?;
     }
     Ok(())
 }

@@ -68,7 +68,8 @@ impl<'a> Copier<'a> {
         self.release();
         match selection {
             Selection::Snapshots(members) if self.copies.sources().is_empty() => {
-                ensure!(self.snapshots.as_ref().is_some_and(|own| own.members == members), "they are not reserved");
+                let reserved =
+                    self.snapshots.as_ref().filter(|own| own.members == members).context("they are not reserved")?;
                 for member in &members {
                     let host = host(self.server, &member.node)?;
                     if host.identity(&member.from)?.is_some()
@@ -77,9 +78,10 @@ impl<'a> Copier<'a> {
                         bail!(FailureKind::Busy.because(error.to_string()));
                     }
                 }
-                for MemberCopy { node, from, to, is_unused } in &members {
-                    let added = host(self.server, node)?.copy_member(&mut self.copies, from, to, *is_unused);
-                    added.with_context(|| format!("copy volume {from}"))?;
+                for member in &members {
+                    reserved
+                        .begin_copy(member, &mut self.copies)
+                        .with_context(|| format!("copy volume {}", member.from))?;
                 }
             }
             Selection::Snapshots(_) => {}
@@ -132,7 +134,9 @@ impl<'a> Copier<'a> {
 
     pub fn keep_snapshots(&mut self) -> Result<()> {
         let copies = self.take_settled()?;
-        self.snapshots.as_ref().context("no snapshots are reserved")?.keep(copies)
+        ensure!(self.snapshots.is_some(), "no snapshots are reserved");
+        copies.finish()?;
+        Ok(())
     }
 
     pub fn discard_snapshots(&mut self, members: &[MemberCopy]) -> Result<()> {

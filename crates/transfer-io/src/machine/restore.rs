@@ -39,13 +39,13 @@ impl<'a> Restorer<'a> {
         for (name, directory) in order.directories {
             host(self.server, &order.node)?.volume_path(&directory)?;
             let path = self.workspace()?.beside_volume(&order.node, &directory)?.join(directory);
-            members.push(Member { name, path, stamps: None });
+            members.push(Member { name, path });
         }
         let statics = Manifest::new(true, order.statics);
         let mut places = StaticVolumes::of(&statics, |note| tracing::info!("{note}"));
         members.extend(places.members()?);
         let task = Task::Restore { backup: order.backup, members };
-        repository::run::<()>(&order.access, &task, &mut |progress| self.channel.report(progress))?;
+        repository::run::<()>(self.server, &order.access, &task, &mut |progress| self.channel.report(progress))?;
         places.finish()
     }
 

@@ -2,16 +2,22 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use anyhow::{Result, bail};
-use stead_backup_restic::{Member, Task};
-use stead_file_tree::copy::{Copies, Stamps};
-use stead_host::workspace::Workspace;
+use stead_backup_restic::{Source, Task};
+use stead_control::names::SNAPSHOT_CONTENT;
+use stead_file_tree::copy::Copies;
+use stead_host::workspace::{self, thin_path};
 use stead_io::channel::Channel;
 use stead_transfer::FailureKind;
 use stead_transfer::protocol::{MemberCopy, SaveSnapshots};
 
+use super::preload::ledger_of;
 use crate::{Server, host, repository};
+
+/// A joined machine may get an order before the objects that it is about.
+const OBJECT_ARRIVES_WITHIN: Duration = Duration::from_secs(600);
 
 /// The names of the snapshots that sessions write. That of a deposed leader may outlast the start of the next one's.
 #[derive(Default)]
@@ -39,14 +45,17 @@ impl<'a> Snapshots<'a> {
         Ok(Snapshots { server, members })
     }
 
-    pub fn keep(&self, copies: Copies) -> Result<()> {
-        for MemberCopy { node, to, .. } in &self.members {
-            let host = host(self.server, node)?;
-            // Without the stamps an upload reads all files.
-            let _ = copies.stamps(&host.volume_path(to)?).write(&host.stamps_file(to));
+    pub fn begin_copy(&self, member: &MemberCopy, copies: &mut Copies) -> Result<()> {
+        let host = host(self.server, &member.node)?;
+        host.delete_volume(&member.to)?;
+        if member.is_unused {
+            host.make_volume(&member.from)?;
         }
-        copies.finish()?;
-        Ok(())
+        let from = host.volume_path(&member.from)?;
+        let to = host.volume_path(&member.to)?;
+        let Some(upload) = &member.upload else { return Ok(copies.add(&from, &to)?) };
+        let ledger = ledger_of(self.server, &member.node, &member.from, &upload.repository)?;
+        Ok(copies.add_without(&from, &thin_path(&to), upload.excluded.clone(), Some(ledger))?)
     }
 }
 
@@ -62,18 +71,27 @@ impl Drop for Snapshots<'_> {
 /// Returns the bytes of the snapshots.
 pub fn upload(server: &dyn Server, channel: &Channel, mut order: SaveSnapshots) -> Result<u64> {
     let host = host(server, &order.node)?;
-    let workspace = Workspace::create(server.data_dir())?;
     let mut members = Vec::new();
     for (name, directory) in order.snapshots {
         let path = host.volume_path(&directory)?;
-        // Without stamps, or with those of an earlier release, all files count as changed.
-        let mut stamps = Stamps::read(&host.stamps_file(&directory)).unwrap_or_default();
-        stamps.excluded = order.excluded.remove(&name).unwrap_or_default();
-        let file = workspace.directory().join(&directory);
-        stamps.write(&file)?;
-        members.push(Member { name, path, stamps: Some(file) });
+        let excluded = order.excluded.remove(&name).unwrap_or_default();
+        let is_thin = !path.exists();
+        members.push(Source { name, path: if is_thin { thin_path(&path) } else { path }, excluded, is_thin });
     }
-    repository::run(&order.access, &Task::Save { backup: order.backup, members }, &mut |progress| {
+    repository::run(server, &order.access, &Task::Save { backup: order.backup, members }, &mut |progress| {
         channel.report(progress)
     })
+}
+
+/// Removes the thin copies whose objects have gone without a deletion, as in a restore of the store.
+pub fn remove_abandoned(server: &dyn Server) {
+    for node in server.hosts().keys() {
+        for name in workspace::thin_snapshots(server.data_dir(), node) {
+            let path = thin_path(&workspace::volume_path(server.data_dir(), node, &name));
+            let age = path.metadata().and_then(|meta| meta.modified()).ok().and_then(|time| time.elapsed().ok());
+            if age > Some(OBJECT_ARRIVES_WITHIN) && server.snapshot().find(SNAPSHOT_CONTENT, "", &name).is_none() {
+                let _ = stead_io::tree::remove(path);
+            }
+        }
+    }
 }

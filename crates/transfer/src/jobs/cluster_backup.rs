@@ -24,8 +24,8 @@ use super::opening::cluster_identity;
 use crate::context::{Context, Session, order_all};
 use crate::job::{Record, Task};
 use crate::manifest::{Gap, Manifest, Volume};
-use crate::moment::{Copier, Moment, Scope};
-use crate::protocol::{Answer, ClusterBackup, Destination, Order, unexpected};
+use crate::moment::{Copier, Moment, Scope, objects_for_machines};
+use crate::protocol::{Answer, ClusterBackup, Destination, LiveVolumes, Order, unexpected};
 use crate::repository::{Access, Backup, Policy, Retention};
 use crate::subject::patch;
 use crate::{FailureKind, Result};
@@ -71,6 +71,8 @@ async fn attempt(
 ) -> Result<ClusterBackup> {
     let cluster = cluster_identity(context).await?;
     let (machines, absent) = connect_all(context).await?;
+    let volumes = LiveVolumes::All { objects: objects_for_machines(&context.objects()) };
+    order_all(&machines, |_| Order::Preload { access: access.clone(), volumes: volumes.clone() }).await?;
     let destination = Destination::Repository { id: access.id.clone(), may_leave_out: true };
     let (moment, failures) = copy_between_hooks(context, &machines, destination).await?;
 

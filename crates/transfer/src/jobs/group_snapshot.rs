@@ -22,7 +22,8 @@ pub async fn run(subject: &Subject<'_>) -> Result<()> {
     let context = subject.context;
     let Some(pending) = pending_copies(&context.objects(), &subject.object) else { return Ok(()) };
     let mut members = ByMachine::new();
-    for member in pending {
+    for mut member in pending {
+        member.upload = super::preload::upload_of(&context.objects(), &subject.object, &member.from);
         let machine = if context.origin.nodes.contains(&member.node) { context.own_machine() } else { &member.node };
         members.entry(machine.to_owned()).or_default().push(member);
     }

@@ -41,6 +41,9 @@ pub(super) async fn run(subject: &Subject<'_>) -> Result<()> {
         subject.context.in_repository(&access, Task::NoteDrill { backup, result, was_checked }).await?;
         return subject.write_status(patch!(BackupStatus { stored_drill_result: Some(result) }).into()).await;
     }
+    if status.is_preloading() {
+        return super::preload::run(subject, &status.preloading.unwrap_or_default()).await;
+    }
     if status.phase != Phase::Uploading || status.id.is_some() || status.repository_error.is_some() {
         return Ok(());
     }

@@ -25,6 +25,9 @@ pub struct Access {
     pub checks_room_first: bool,
     #[serde(default)]
     pub spelling: Spelling,
+    /// The directory in which this machine keeps files of repositories.
+    #[serde(skip)]
+    pub cache: Option<PathBuf>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -96,6 +99,7 @@ impl Access {
         let password = settings.get("RESTIC_PASSWORD").map_or("", |text| text.trim_end_matches(['\r', '\n']));
         ensure!(!spelling.readings(password)[0].is_empty(), "RESTIC_PASSWORD is not set");
         Ok(Access {
+            cache: None,
             url: url.into(),
             id: None,
             mode: Mode::default(),

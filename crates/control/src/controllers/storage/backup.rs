@@ -196,12 +196,20 @@ fn advance(view: &View, backup: &Object, state: &mut SetBackup, plan: &mut Plan)
     let refusal = state.status.conditions.refusal();
     let (same, next, outcome) = match phase {
         Phase::Pending => {
+            if let Some(why) = state.status.repository_error.clone() {
+                return (Phase::Failed, Some(why));
+            }
+            let waiting = state.status.clone();
             let recorded = match sets.first() {
                 Some(set) if state.spec.application.is_none() => contents::record(set, backup, state),
                 _ => contents::record_application(view, backup, state),
             };
             if let Err(why) = recorded {
                 return (Phase::Pending, Some(why));
+            }
+            if let Some(claims) = stored::preload(view, backup, state, &waiting, plan) {
+                state.status = BackupStatus { preloading: Some(claims), ..waiting };
+                return (Phase::Pending, None);
             }
             if facts::backup::made_for(backup).is_none() {
                 if let Err(why) = companions::record_coordination(view, backup, state) {

@@ -78,7 +78,7 @@ fn usual_repository(client: Client, target: &Target) -> Result<Option<String>> {
 }
 
 pub fn await_end(client: Client, key: &Key) -> Result<BackupStatus> {
-    let begun = Instant::now();
+    let mut idle_since = Instant::now();
     let mut told = String::new();
     loop {
         let status = BackupStatus::of_value(&client.object(key)?.context("the backup was deleted")?);
@@ -87,10 +87,13 @@ pub fn await_end(client: Client, key: &Key) -> Result<BackupStatus> {
             complain!("stead: the backup waits: {why}");
             told = why.into();
         }
+        if status.is_preloading() && why.is_empty() {
+            idle_since = Instant::now();
+        }
         match status.phase {
             Phase::Ready => return Ok(status),
             Phase::Failed | Phase::Unavailable => bail!("backup {} has failed: {why}", key.name),
-            Phase::Pending if begun.elapsed() > BEGINS_WITHIN => bail!("backup {} still waits: {why}", key.name),
+            Phase::Pending if idle_since.elapsed() > BEGINS_WITHIN => bail!("backup {} still waits: {why}", key.name),
             _ => std::thread::sleep(POLL_EVERY),
         }
     }

@@ -102,7 +102,9 @@ fn access(data_dir: &Path, url: &str, credentials: Option<&Path>) -> Result<Acce
 }
 
 pub fn open(data_dir: &Path, url: &str, credentials: Option<&Path>, may_create: bool) -> Result<(Access, Vec<Backup>)> {
-    let access = access(data_dir, url, credentials)?;
+    // Only a server makes that directory.
+    let cache = Some(data_dir.join(stead_backup_restic::CACHE)).filter(|cache| cache.exists());
+    let access = Access { cache, ..access(data_dir, url, credentials)? };
     during("opening the repository", |watcher| access.open(may_create, watcher))
 }
 

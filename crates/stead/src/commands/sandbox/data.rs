@@ -101,8 +101,7 @@ pub fn read(assembly: &Assembly, loads: &[Load], nodes: &[String], directories: 
                 during("copying the volumes", |_| copy(&assembly.catalog.query.data_dir, snapshot, &path))
                     .with_context(|| format!("copy {} from node {}", volume.of, snapshot.node))?
             }
-            None => members
-                .push((&volume.name, Member { name: volume.member.clone().unwrap_or_default(), path, stamps: None })),
+            None => members.push((&volume.name, Member { name: volume.member.clone().unwrap_or_default(), path })),
         }
     }
     assembly.read(members)

@@ -123,7 +123,7 @@ fn missing_reference(view: &View, namespace: &str, spec: &BackupSpec) -> Option<
 }
 
 fn hangs(view: &View, backup: &Object, plan: &mut Plan) -> bool {
-    let seconds = if Phase::of(backup) == Phase::Pending { BEGINS_WITHIN_SECONDS } else { ENDS_WITHIN_SECONDS };
+    let seconds = if BackupStatus::of(backup).has_begun() { ENDS_WITHIN_SECONDS } else { BEGINS_WITHIN_SECONDS };
     let deadline = facts::after(backup.meta.creation_timestamp.unwrap_or(view.now), seconds);
     if deadline > view.now {
         plan.wake(deadline);

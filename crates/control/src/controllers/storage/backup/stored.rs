@@ -1,6 +1,7 @@
 //! SetBackups and SetRestores with a repository.
 //!
-//! A backup takes snapshots as any other, has their nodes upload them, and deletes them. A claim gets the data by
+//! A backup first has the nodes upload the live files. It then takes snapshots as any other, which need only what has
+//! changed since, has their nodes upload them, and deletes them. A claim gets the data by
 //! naming the backup, or a restore that has read its record, as its data source. So a tenant reaches only what an
 //! object of its own namespace vouches for (Apart).
 
@@ -67,6 +68,25 @@ pub(super) fn protect(view: &View, object: &Object, has_repository: bool, plan: 
         _ => return false,
     }
     true
+}
+
+/// Returns the claims that are still to be uploaded ahead. A hook may lock a database, so this slow work comes first.
+pub(super) fn preload(
+    view: &View,
+    backup: &Object,
+    planned: &SetBackup,
+    waiting: &BackupStatus,
+    plan: &mut Plan,
+) -> Option<Vec<String>> {
+    let is_done = waiting.preloading.as_ref().is_some_and(Vec::is_empty);
+    if is_done || planned.spec.repository.is_none() || facts::cluster::is_suspended(view.snapshot, backup) {
+        return None;
+    }
+    if waiting.preloading.is_some() {
+        plan.transfer(backup);
+        plan.wake(facts::after(view.now, repository::ASK_EVERY_SECONDS));
+    }
+    Some(planned.status.volumes.iter().map(|volume| volume.claim.clone()).collect())
 }
 
 /// Reconciles a backup whose pods are resumed.

@@ -86,6 +86,7 @@ pub fn pending_copies(snapshot: &Snapshot, content: &Object) -> Option<Vec<Membe
             node: member.meta.label(MANAGED_BY)?.to_owned(),
             from: volume.key.name.to_string(),
             to: member.key.name.to_string(),
+            upload: None,
             is_unused: volume.meta.annotation(DIRECTORY_MADE) == Some("false"),
         })
     };
