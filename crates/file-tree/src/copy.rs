@@ -9,6 +9,7 @@
 //! a power failure, and the pause is short.
 
 mod changes;
+mod extents;
 mod file;
 pub mod live;
 mod mirror;

@@ -56,6 +56,41 @@ pub fn file_handle(at: BorrowedFd<'_>, name: &CStr) -> io::Result<Vec<u8>> {
     Ok(handle.bytes[..(handle.length as usize).min(BYTES_MAX)].to_vec())
 }
 
+/// `struct fiemap_extent` of `linux/fiemap.h`.
+#[repr(C)]
+#[derive(Clone, Copy, Default)]
+pub struct Extent {
+    pub logical: u64,
+    pub physical: u64,
+    pub length: u64,
+    reserved: [u64; 2],
+    pub flags: u32,
+    more_reserved: [u32; 3],
+}
+
+/// The next extents of a file from an offset on, after its data was written back. There are none at its end.
+pub fn extents_from(file: BorrowedFd<'_>, start: u64) -> io::Result<Vec<Extent>> {
+    const FS_IOC_FIEMAP: libc::Ioctl = libc::_IOWR::<[u64; 4]>(b'f' as u32, 11);
+    const FIEMAP_FLAG_SYNC: u32 = 1;
+    const COUNT: usize = 512;
+    #[repr(C)]
+    struct Map {
+        start: u64,
+        length: u64,
+        flags: u32,
+        mapped: u32,
+        count: u32,
+        reserved: u32,
+        extents: [Extent; COUNT],
+    }
+    let extents = [Extent::default(); COUNT];
+    let mut map =
+        Map { start, length: u64::MAX, flags: FIEMAP_FLAG_SYNC, mapped: 0, count: COUNT as u32, reserved: 0, extents };
+    // SAFETY: the kernel writes the header, and no more extents than that has room for.
+    check(unsafe { libc::ioctl(file.as_raw_fd(), FS_IOC_FIEMAP, &raw mut map) })?;
+    Ok(map.extents[..(map.mapped as usize).min(COUNT)].to_vec())
+}
+
 fn check(result: libc::c_int) -> io::Result<libc::c_int> {
     if result == -1 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }

@@ -50,6 +50,8 @@ pub const ALL: &[Group] = &[
             NFT,
             ATTR,
             ACL,
+            Package("xfsprogs", "mkfs.xfs"),
+            File("/dev/loop-control"),
             program("iptables"),
             program("restic"),
             program("curl"),

@@ -22,6 +22,13 @@ pub struct Block {
     digest: [u64; 2],
 }
 
+impl Block {
+    /// It equals no block that is read.
+    pub fn unknown(offset: u64) -> Block {
+        Block { offset, digest: [0; 2] }
+    }
+}
+
 /// One line of a survey, in JSON.
 #[derive(Serialize, Deserialize)]
 pub enum Finding {

@@ -199,3 +199,55 @@ fn a_new_sender_goes_on_wherever_the_stream_was_cut() {
         assert!(second.len() < missing + (100 << 10), "{percent} %: {} bytes for {missing}", second.len());
     }
 }
+
+#[test]
+#[ignore = "needs root and mkfs.xfs"]
+fn on_xfs_a_sender_finds_the_changes_of_a_large_file_without_reading_it() {
+    struct Mounted<'a>(&'a Path);
+    impl Drop for Mounted<'_> {
+        fn drop(&mut self) {
+            shell(self.0, "umount -l disk");
+        }
+    }
+    let scratch = Scratch::new("copy-extents");
+    shell(scratch.path(), "mkdir disk to; truncate -s 400M image; mkfs.xfs -q -m reflink=1 image; mount image disk");
+    let _mounted = Mounted(scratch.path());
+    let from = scratch.path().join("disk/from");
+    shell(scratch.path(), "mkdir disk/from; head -c 40M /dev/urandom > disk/from/table");
+    let mut sender = Sender::new(&from);
+    let bytes_read = || -> u64 {
+        fs::read_to_string("/proc/thread-self/io").unwrap().split_whitespace().nth(1).unwrap().parse().unwrap()
+    };
+    let mut pass = |change: &str, is_last: bool| {
+        shell(
+            &from,
+            &format!(
+                "put() {{ head -c 8K /dev/urandom | dd of=table bs=8K seek=$1 conv=notrunc ${{2:-}}; }}; {change}"
+            ),
+        );
+        let before = bytes_read();
+        let mut sent = Vec::new();
+        sender.pass(&mut sent, is_last).unwrap();
+        let read = bytes_read() - before;
+        receive(&scratch.path().join("to"), &sent[..]).unwrap();
+        shell(scratch.path(), &format!("cmp disk/from/table to/table # {change}"));
+        read
+    };
+    pass("", false);
+    for change in [
+        "put 7; put 900 oflag=direct; put 901",
+        "fallocate -p -o 1000 -l 1M table",
+        "fallocate -z -o 3M -l 100K table; put 20",
+        "truncate -s -1001 table",
+        "truncate -s +5 table",
+        "truncate -s -70000 table; truncate -s +2M table",
+        "fallocate -o 50M -l 1M table; put 6410; echo more >> table",
+        "fallocate -c -o 39M -l 64K table",
+    ] {
+        assert!(pass(change, false) < 8 << 20, "{change}");
+    }
+    // Without room for a clone, the digests take over.
+    assert!(pass("put 7; fallocate -l $(($(df --output=avail . | tail -1) - 40000))K ../filler", false) > 30 << 20);
+    pass("rm ../filler; until [ $(df --output=avail . | tail -1) -gt 99000 ]; do sync -f .; done; put 8", false);
+    assert!(pass("put 9; fallocate -o 60M -l 1M table; put 7690", true) < 8 << 20);
+}
