@@ -64,6 +64,18 @@ fn of_namespace(
         let scopes = [&role.application].into_iter().chain(&role.owners);
         scopes.filter_map(|scope| backups.get(scope)).flatten().copied().collect()
     };
+    // The drill of a namespace tries all claims that it had by then.
+    let drills_of = |role: &stead_planner::claims::Claim| {
+        let mut all = backups_of(role);
+        for &backup in backups.get(&Target::namespace(namespace)).into_iter().flatten() {
+            let tried =
+                BackupStatus::of(backup).drill.backup.and_then(|name| objects.find(SET_BACKUP, namespace, &name));
+            if tried.and_then(|tried| BackupStatus::of(tried).time()).is_some_and(|time| role.existed_at(time)) {
+                all.push(backup);
+            }
+        }
+        all
+    };
     let mut sets: BTreeMap<&str, Subject> = BTreeMap::new();
     let mut others = Vec::new();
     for claim in objects.list(CLAIM, namespace) {
@@ -96,7 +108,7 @@ fn of_namespace(
             if !role.is_spare && ![target::SET, target::CLAIM].contains(&role.application.kind.as_str()) {
                 own = backups_of(role);
                 subject.application = Some(role.whole().to_string());
-                add_drills(&mut subject, &own);
+                add_drills(&mut subject, &drills_of(role));
             }
             subject.steps.extend(steps::of_lone_claim(objects, places, &subject, claim, &facts, role.whole(), &own));
             others.push(subject);
@@ -106,7 +118,7 @@ fn of_namespace(
         let role = &claims[&format!("{namespace}/{}", set.claims[0].name)];
         let own = backups_of(role);
         sum_up(set);
-        add_drills(set, &own);
+        add_drills(set, &drills_of(role));
         let first = steps::of_set(objects, places, set, &own);
         set.steps.splice(..0, first);
     }

@@ -327,3 +327,14 @@ fn an_operators_claims_show_the_drills_of_their_resource() {
     );
     assert_eq!(set(world).drill_failure.unwrap(), "no");
 }
+
+#[test]
+fn the_drill_of_a_namespace_proves_the_claims_that_it_had() {
+    let world = &mut world();
+    let status = json!({"startTime": at(100), "lastProvenRestoreTime": at(200), "drill": {"backup": "all"}});
+    change(world, SET_BACKUP, "all", json!({"spec": {"application": "ns/default"}, "status": status}));
+    for (created, is_proven) in [(50, true), (150, false)] {
+        change(world, CLAIM, "data-db-0", json!({"metadata": {"creationTimestamp": at(created)}}));
+        assert_eq!(set(world).proof.is_some(), is_proven);
+    }
+}
