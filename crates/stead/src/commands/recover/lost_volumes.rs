@@ -100,15 +100,17 @@ fn keep_address(client: Client, entry: &Entry, claim: &Key) -> Result<()> {
     addresses::reserve(client, wanted, &users)
 }
 
-/// A pod that ran when its directory was deleted would keep that one.
+/// A pod that ran when its directory was deleted would keep that one, or wait out the back-off of its crashes.
 fn replace_running_pods(client: Client, asked: &VolumeRestore) -> Result<()> {
     let (namespace, claim) = asked.claim.split_once('/').unwrap_or_default();
     let pods = client.get(&format!("/api/v1/namespaces/{namespace}/pods"))?;
     for pod in list(&pods["items"]).iter().filter(|pod| pod["spec"]["nodeName"] == *asked.onto) {
         let has_claim =
             list(&pod["spec"]["volumes"]).iter().any(|one| one["persistentVolumeClaim"]["claimName"] == claim);
-        let runs = list(&pod["status"]["containerStatuses"]).iter().any(|one| one["state"]["running"].is_object());
-        let Some(name) = pod["metadata"]["name"].as_str().filter(|_| has_claim && runs) else { continue };
+        let has_run = list(&pod["status"]["containerStatuses"])
+            .iter()
+            .any(|one| one["containerID"].is_string() || one["restartCount"] != 0);
+        let Some(name) = pod["metadata"]["name"].as_str().filter(|_| has_claim && has_run) else { continue };
         if list(&pod["metadata"]["ownerReferences"]).iter().any(|owner| owner["controller"] == true) {
             client.delete_object(&Key::new(POD, namespace, name))?;
         } else {
