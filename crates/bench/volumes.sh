@@ -1,8 +1,9 @@
 #!/bin/bash
 # Measures backups beside restic, a move beside rsync, and --volume-disk beside the machine's own file system, on a PostgreSQL database.
 # Needs root, 20 GB in $TMPDIR, stead, kubectl, restic, rsync, GNU time and Debian's postgresql. A SCALE of 135 gives 2 GB of tables.
+# FILES is the number of small files.
 set -eu
-SCALE=${SCALE:-135} WORK=$(mktemp -d) POSTGRES=$(printf '%s\n' /usr/lib/postgresql/*/bin | tail -1)
+SCALE=${SCALE:-135} FILES=${FILES:-51200} WORK=$(mktemp -d) POSTGRES=$(printf '%s\n' /usr/lib/postgresql/*/bin | tail -1)
 export KUBECONFIG=$WORK/config RESTIC_PASSWORD=benchmark RESTIC_REPOSITORY=$WORK/of-restic RESTIC_CACHE_DIR=$WORK/cache
 cd "$WORK"
 
@@ -27,22 +28,24 @@ back_up() {
   timed "$1, restic" restic backup a/nodes/node-0/volumes/pvc-*
 }
 measure() {
-  for _ in 1 2 3; do echo "$1 pgbench: $(pgbench -c 4 -T 10)"; done
-  pgbench -c 4 -T 20 > /dev/null &
-  sleep 2; stead backup --data-dir a --volumes - > /dev/null; wait $!
+  for _ in 1 2 3; do echo "$1 pgbench: $(pgbench -c 4 -T 4)"; done
   stop; du -sh a/nodes/node-0/volumes/pvc-*; restic init -q
   back_up "$1 first backup"
   start; pgbench -t 1000 > /dev/null; stop
   back_up "$1 next backup"
   timed "restore, stead" stead restore "local:$WORK/of-stead" --data-dir restored; rm -r restored
   timed "restore, restic" sh -c 'restic restore latest --target restored && sync -f restored'
+  start; pgbench -c 4 -T 900 > /dev/null &
+  sleep 2; timed "$1 backup under pgbench" stead backup --data-dir a --to "local:$WORK/of-stead"; grep -o 'paused.*' said
+  stop; wait $!
+  restic -r of-stead check --read-data -q
   rm -r restored of-stead of-restic a/archives.json; start
 }
 small_files() {
   local small; small=$(echo a/nodes/node-0/volumes/pvc-*)/small
-  mkdir "$small"; head -c 50M /dev/urandom | split -b 1K -a 4 - "$small/"; restic init -q
-  back_up "51,200 small files, first backup"
-  back_up "51,200 small files, next backup"
+  mkdir "$small"; head -c "${FILES}K" /dev/urandom | split -b 1K -a 5 - "$small/"; restic init -q
+  back_up "$FILES small files, first backup"
+  back_up "$FILES small files, next backup"
   rm -r "$small" of-stead of-restic a/archives.json
 }
 clean_up() {
@@ -72,7 +75,8 @@ spec:
       containers:
       - name: db
         image: stead.local/demo:1
-        command: [sh, -c, '[ -e /data/pg ] || initdb; exec postgres -k /data -c max_wal_size=256MB']
+        # The official image stops with SIGINT, too.
+        command: [sh, -c, '[ -e /data/pg ] || initdb; postgres -k /data -c max_wal_size=256MB & trap "kill -INT \$!" TERM; wait; wait']
         env: [{name: PATH, value: "$POSTGRES:/bin"}, {name: PGDATA, value: /data/pg}, {name: PGHOST, value: /data}]
         volumeMounts: [$(for part in usr bin lib lib64 etc/passwd; do
           echo -n "{name: ${part#*/}, mountPath: /$part, readOnly: true}, "; done){name: data, mountPath: /data}]
@@ -81,11 +85,11 @@ spec:
 END
 ready; small_files; pgbench -i -s "$SCALE"
 measure "$(findmnt -no FSTYPE -T .)"
-on a stead down --data-dir a > /dev/null; on a stead up --data-dir a --volume-disk 7Gi > /dev/null; ready
+on a stead down --data-dir a > /dev/null; on a stead up --data-dir a --volume-disk "$((SCALE / 19 + 1))Gi" > /dev/null; ready
 measure volume-disk
 
 read -ra join < <(on a stead token create --print-join-command --data-dir a)
-on b "${join[@]}" --node-name b --data-dir b > /dev/null
+on b "${join[@]}" --node-name b --data-dir b --volume-disk "$((SCALE / 19 + 1))Gi" > /dev/null
 k wait node b --for condition=Ready > /dev/null
 printf 'pid file = %s/rsync.pid\n[all]\npath = %s\nread only = no\nuid = 0\ngid = 0\n' "$WORK" "$WORK" > rsync.conf
 on b rsync --daemon --config rsync.conf < /dev/null
@@ -100,5 +104,8 @@ move() {
   awk "BEGIN {printf \"$1: first copy %.1f s, pod away %.1f s\n\", $stopping - $begun, $EPOCHREALTIME - $stopping}"
 }
 move "move of an idle database" b
-pgbench -c 4 -T 4 > /dev/null &
+pgbench -c 4 -T 900 > /dev/null &
 move "move under pgbench" node-0
+pgbench -c 4 -T 900 > /dev/null &
+sleep 5; begun=$EPOCHREALTIME; k delete pod db-0 > /dev/null; ready
+awk "BEGIN {printf \"restart under pgbench, without a move: pod away %.1f s\n\", $EPOCHREALTIME - $begun}"

@@ -59,7 +59,7 @@ fn a_resource_comes_back_with_its_pools_after_its_services() {
     cluster.eventually("stead why fleet/db -n shop --data-dir data | grep 'has failed its last drill'");
 
     cluster.kubectl("delete namespace shop").ok();
-    let said = cluster.stead("restore fleet/db -n shop --yes").ok();
+    let said = cluster.stead("restore fleet/db -n shop --yes 2>&1").ok();
     let [service, pool, fleet] =
         ["services/", "pools.example.com/", "fleets.example.com/"].map(|kind| said.find(kind).expect(&said));
     assert!(service < pool && service < fleet, "{said}");

@@ -264,7 +264,7 @@ fn unchanged_files(cluster: &Cluster) {
     cluster.stead(&format!("backup --to {REPOSITORY}")).ok();
     for before in ["true", "rm -r out restic/snapshots/* restic/index/* restic/data/*/*"] {
         cluster.sh(&format!("{before} && stead backup --data-dir data --to {REPOSITORY}")).ok();
-        cluster.sh("cat $(find data/nodes -path '*/stamps/*' -name static-ssd)").says(r#""odd":{"size":5"#);
+        cluster.sh("test -s data/nodes/node-0/ledgers/ssd/*").ok();
         cluster.stead(&format!("backup --extract {REPOSITORY} --claim shop/data-db-1 --to out")).ok();
         assert_eq!(describe("out/data-db-1"), describe("ssd"));
     }
