@@ -118,6 +118,14 @@ impl NfsDirectory {
         })
     }
 
+    /// Whether another volume is this directory, or one below it.
+    pub fn contains(&self, other: &Object) -> bool {
+        let own = std::path::Path::new(&self.share).join(&self.subdirectory);
+        let other = other.view::<PersistentVolume>();
+        let export = other.spec.as_ref().and_then(|spec| spec.nfs.as_ref());
+        export.is_some_and(|export| export.server == self.server && std::path::Path::new(&export.path).starts_with(own))
+    }
+
     /// Sets the source and the annotations of a new volume.
     pub fn write_into(&self, volume: &mut Value) {
         let path = format!("{}/{}", self.share.trim_end_matches('/'), self.subdirectory);

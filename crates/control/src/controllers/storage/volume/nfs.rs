@@ -14,7 +14,7 @@ use std::sync::Arc;
 use k8s_openapi::api::storage::v1::StorageClass;
 use stead_api::Object;
 use stead_json::json;
-use stead_kinds::persistentvolume::nfs::{DRIVER, MANAGED_BY, NfsDirectory};
+use stead_kinds::persistentvolume::nfs::{DRIVER, MANAGED_BY, NfsDirectory, OnDelete};
 
 use super::directory::{PROVISIONED_BY, is_complete};
 use super::provision::{creation, new_volume, report_failure, volume_name, waits_for_populator};
@@ -72,6 +72,27 @@ fn check(claim: &Object) -> Result<(), String> {
         (spec.volume_attributes_class_name.is_some_and(|name| !name.is_empty()), "NFS volumes have no attributes"),
     ];
     unsupported.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, why)| Err(why.into()))
+}
+
+/// Keeps the directory of a volume that has lost its claim, if it has the data of another. Returns whether the volume is
+/// written. That happens before it is Released, so before its node would delete anything.
+pub fn spare_if_shared(view: &View, volume: &Object, plan: &mut Plan) -> bool {
+    let Some(directory) = NfsDirectory::of_volume(volume) else { return false };
+    if directory.on_delete == OnDelete::Retain || crate::plan::lookup::claim_of_volume(view, volume).is_some() {
+        return false;
+    }
+    let Some(other) = view.list(VOLUME, "").find(|other| other.key != volume.key && directory.contains(other)) else {
+        return false;
+    };
+    let mut value = volume.value();
+    NfsDirectory { on_delete: OnDelete::Retain, ..directory }.write_into(&mut value);
+    plan.update(VOLUME, value);
+    plan.note(Note::normal(
+        &volume.key,
+        "DirectoryKept",
+        format!("Its directory stays, because volume {} uses it", other.key.name),
+    ));
+    true
 }
 
 /// Gives the volume to a ready node if its own has work to do and cannot do it. Returns whether the volume is written.

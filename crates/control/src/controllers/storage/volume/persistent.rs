@@ -17,7 +17,7 @@ use crate::plan::{Note, Plan, View};
 
 pub fn reconcile(view: &View, volume: &Arc<Object>) -> Plan {
     let mut plan = Plan::none();
-    if nfs::hand_over(view, volume, &mut plan) {
+    if nfs::spare_if_shared(view, volume, &mut plan) || nfs::hand_over(view, volume, &mut plan) {
         return plan;
     }
     if volume.meta.is_deleting() {

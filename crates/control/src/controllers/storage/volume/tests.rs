@@ -327,6 +327,23 @@ fn an_nfs_class_is_served_unless_its_parameters_are_wrong() {
 }
 
 #[test]
+fn an_nfs_directory_stays_while_another_volume_uses_it() {
+    use stead_kinds::persistentvolume::nfs::{NfsDirectory, OnDelete};
+    for (other, stays) in [("shop", true), ("shop/db", true), ("shopping", false)] {
+        let mut world = World::of("");
+        for (name, subdirectory) in [("v", "shop"), ("other", other)] {
+            let mut volume = stead_json::json!({"metadata": {"name": name}});
+            let [server, share, subdirectory] = ["nas", "/exports", subdirectory].map(String::from);
+            NfsDirectory { server, share, subdirectory, mode: 0o777, on_delete: OnDelete::Delete }
+                .write_into(&mut volume);
+            world.put(VOLUME, volume);
+        }
+        let plan = show(&world, &(CONTROLLER.reconcile)(&world.view(), &Key::new(VOLUME, "", "v")));
+        assert_eq!(plan.contains("retain"), stays, "{plan}");
+    }
+}
+
+#[test]
 fn the_deletion_of_an_nfs_directory_moves_only_from_a_node_that_is_gone() {
     let moves = |nodes: &str, state: &str| {
         let world = World::of(&format!(
