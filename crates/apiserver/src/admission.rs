@@ -10,7 +10,7 @@ pub(crate) mod policy;
 pub(crate) mod unstored;
 pub(crate) mod webhook;
 
-mod backup;
+pub(crate) mod backup;
 mod certificates;
 mod copies;
 mod ingress;
@@ -33,7 +33,7 @@ use crate::Context;
 use crate::custom::{self, definition};
 use crate::write::pending_write::{Part, PendingWrite};
 
-pub use backup::{DRILL_OF, DRILL_REQUEST, HOOKS_ONLY, MAY_COPY};
+pub use backup::{DRILL_OF, DRILL_REQUEST, HOOKS_ONLY, MAY_COPY, RETAINED_ID};
 pub use podsecurity::existing_pods::ExistingPods;
 pub use volume::default_storage_class;
 

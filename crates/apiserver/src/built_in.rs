@@ -196,4 +196,17 @@ mod tests {
         assert_eq!(installed["status"]["acceptedNames"]["shortNames"], json!(["snap"]));
         assert!(installed["metadata"]["labels"][BUILT_IN].is_null());
     }
+
+    #[test]
+    fn no_local_backup_goes_with_the_definition_of_snapshots() {
+        let mut server = Server::new();
+        let path = format!("{ALL}/volumesnapshots.snapshot.storage.k8s.io");
+        server.done(&format!("PATCH:merge {path}"), json!({"spec": {"names": {"shortNames": ["snap"]}}}));
+        let backups = "/apis/stead.local/v1/namespaces/default/setbackups";
+        let backup = json!({"apiVersion": "stead.local/v1", "kind": "SetBackup", "metadata": {"name": "a"}, "spec": {"statefulSet": "db"}});
+        server.done(&format!("POST {backups}"), backup);
+        assert_eq!(server.ask(&format!("DELETE {path}"), Value::Null).0, 403);
+        server.done(&format!("DELETE {backups}/a"), Value::Null);
+        server.done(&format!("DELETE {path}"), Value::Null);
+    }
 }

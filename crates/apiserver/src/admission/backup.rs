@@ -3,10 +3,10 @@
 //! A spec that does not decode gains no right. The guards compare fields as JSON, so that they also see a change that
 //! the types would read over.
 
-use stead_api::{AdmissionOutput, Errors, FieldPath, Request, Status};
+use stead_api::{AdmissionOutput, Errors, FieldPath, Object, Request, Status};
 use stead_json::json;
 use stead_kinds::cronjob::schedule::Schedule;
-use stead_kinds::names::SNAPSHOT;
+use stead_kinds::names::{GROUP_CONTENT, GROUP_SNAPSHOT, SNAPSHOT, SNAPSHOT_CONTENT};
 use stead_kinds::statefulset::addresses::POD_ADDRESSES;
 use stead_kinds::stead::repository::RepositorySpec;
 use stead_kinds::stead::set_backup::BackupSpec;
@@ -25,6 +25,8 @@ pub const DRILL_REQUEST: &str = "stead.local/drill-request";
 pub const DRILL_OF: &str = "stead.local/drill-of";
 /// On a SetBackup that only runs a set's hooks for a backup of the cluster: when that has asked for them.
 pub const HOOKS_ONLY: &str = "stead.local/hooks-for-cluster-backup";
+/// The label of the contents: the id of their backup.
+pub const RETAINED_ID: &str = "stead.local/retained-backup";
 
 const BACKUPS: &str = "setbackups.stead.local";
 const RESTORES: &str = "setrestores.stead.local";
@@ -201,6 +203,24 @@ pub(super) fn guard(ctx: &Context, request: &Request, pending: &PendingWrite) ->
         return rights_to_drill(ctx, request, pending);
     }
     Ok(())
+}
+
+/// Uninstalling a chart that has brought the definitions of snapshots would delete the data of local backups with them.
+pub fn guard_definition(objects: &stead_store::Snapshot, deleted: &Object) -> Result<(), Status> {
+    let name = &*deleted.key.name;
+    if deleted.key.kind != crate::custom::DEFINITIONS
+        || deleted.meta.is_deleting()
+        || ![SNAPSHOT, SNAPSHOT_CONTENT, GROUP_SNAPSHOT, GROUP_CONTENT].contains(&name)
+    {
+        return Ok(());
+    }
+    let is_local = |spec: BackupSpec| spec.repository.is_none() && spec.schedule.is_none();
+    let mut backups = objects.list(BACKUPS, "").filter(|one| BackupSpec::of(one).is_ok_and(is_local));
+    let mut retained = objects.list(SNAPSHOT_CONTENT, "").filter(|one| one.meta.label(RETAINED_ID).is_some());
+    let Some(holder) = backups.next().or_else(|| retained.next()) else { return Ok(()) };
+    let why =
+        format!("that would delete backups which are in no repository, such as {}; delete those first", holder.key);
+    Err(Status::forbidden("apiextensions.k8s.io", "customresourcedefinitions", name, &why))
 }
 
 /// A restore from the snapshot reserves these addresses.

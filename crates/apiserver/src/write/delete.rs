@@ -246,6 +246,7 @@ fn permit(
     admission_output: &mut AdmissionOutput,
 ) -> Result<(), WriteError> {
     admission::node::restrict_removal(request, kind, object, "delete")?;
+    admission::backup::guard_definition(ctx.store.snapshot(), object)?;
     if !unstored::is_concerned(ctx.store.snapshot(), request) {
         return Ok(());
     }

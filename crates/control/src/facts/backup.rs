@@ -2,6 +2,7 @@
 
 use stead_api::{Key, Object};
 use stead_apiserver::admission::DRILL_OF;
+pub use stead_apiserver::admission::RETAINED_ID;
 pub use stead_apiserver::admission::{DRILL_REQUEST, HOOKS_ONLY};
 use stead_kinds::stead::set_backup::BackupSpec;
 use stead_store::Snapshot;
@@ -12,9 +13,6 @@ use crate::facts::owner::OwnerId;
 
 /// The node with the data of a content.
 pub const MANAGED_BY: &str = "snapshot.storage.kubernetes.io/managed-by";
-
-/// The label of the contents: the id of their backup.
-pub const RETAINED_ID: &str = "stead.local/retained-backup";
 
 /// On a backup: the name of its schedule.
 pub const SCHEDULE: &str = "stead.local/schedule";
