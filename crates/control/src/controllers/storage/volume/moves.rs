@@ -233,6 +233,9 @@ impl<'a> Mover<'a> {
         if self.state.phase == Phase::Copying || self.state.volumes.iter().any(is_copied_from) {
             return Ok(());
         }
+        if matches!(self.spec.purpose(), Purpose::To(_)) && !self.state.has_stopped_pods {
+            running.iter().try_for_each(|pod| rebalance::require_spare(self.view, pod)).map_err(Halt::Fail)?;
+        }
         for pod in &running {
             match self.spec.purpose() {
                 Purpose::Follow => return Ok(()),

@@ -105,6 +105,21 @@ fn exhausted_budgets<'a>(view: &View<'a>, pod: &Object) -> Vec<&'a Object> {
     all
 }
 
+/// Fails if stopping this ready pod could cost its application the quorum. A budget that allows nothing although all
+/// its pods are up would never let a move by hand go ahead, so that does not count.
+pub(super) fn require_spare(view: &View, pod: &Object) -> Result<(), String> {
+    for object in exhausted_budgets(view, pod) {
+        let status = object.view::<PodDisruptionBudget>().status.clone().unwrap_or_default();
+        if facts::is_ready(&pod.view()) && status.current_healthy < status.expected_pods {
+            return Err(format!(
+                "another pod is down, so the disruption budget {} cannot spare pod {}",
+                object.key.name, pod.key.name
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// A pod that may be moved to spread its set.
 pub(super) struct Replica<'a> {
     pod: &'a Arc<Object>,

@@ -137,3 +137,19 @@ fn a_pod_with_a_budget_of_its_own_keeps_no_other_waiting() {
     site.run(5);
     assert_eq!(site.moves()["web-2"].phase, Phase::Skipped);
 }
+
+#[test]
+fn a_move_by_hand_does_not_take_a_second_member_of_a_quorum_down() {
+    let mut site = gathered(parallel(3));
+    let spec = json!({"maxUnavailable": 1, "selector": {"matchLabels": {"app": "web"}}});
+    site.world.create(BUDGETS, json!({"metadata": {"name": "web"}, "spec": spec}));
+    site.world.merge_patch(&format!("{PODS}/web-1"), json!({"metadata": {"finalizers": ["example.com/stuck"]}}));
+    site.ask(Verb::Delete, &format!("{PODS}/web-1"), Value::Null).unwrap();
+    site.uncordon("a");
+    site.run(5);
+    let spec = json!({"namespace": "default", "claim": "data-web-2", "to": "a"});
+    site.world.create(MOVES, json!({"metadata": {"name": "web-2"}, "spec": spec}));
+    site.run(20);
+    assert!(site.moves()["web-2"].message.starts_with("another pod is down"), "{:?}", site.moves());
+    assert_eq!(site.node_of("web-2"), "c");
+}
