@@ -7,6 +7,7 @@ mod answer;
 mod sink;
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
@@ -23,6 +24,8 @@ use stead_json::{Value, json};
 
 pub use sink::Options;
 
+/// In the data directory. No backup has it, because another machine would lack the policy.
+const KEPT_FLAGS: &str = "audit.json";
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 /// The maximum length of a client's Audit-ID.
 const ID_BYTES_MAX: usize = 64;
@@ -38,6 +41,24 @@ pub struct Audit {
 pub struct Peer(pub SocketAddr);
 
 impl Audit {
+    /// Without a policy and a path, the flags of the last start that had them count.
+    pub fn open_or_resume(given: &Options, data_dir: &Path) -> Result<Option<Arc<Audit>>> {
+        let file = data_dir.join(KEPT_FLAGS);
+        if given.policy.is_some() || given.path.is_some() {
+            let options = if given.policy.as_deref() == Some(Path::new("none")) { &Options::default() } else { given };
+            let audit = Audit::open(options)?;
+            stead_io::files::write_private(&file, &serde_json::to_vec(options)?)?;
+            return Ok(audit);
+        }
+        let resume = || Audit::open(&serde_json::from_slice(&std::fs::read(&file)?)?);
+        let resumed = if file.exists() { resume() } else { Ok(None) };
+        // A policy that was deleted since must not keep the databases from starting.
+        Ok(resumed.unwrap_or_else(|error| {
+            tracing::error!("nothing is audited: {error:#}; `--audit-policy-file none` makes that final");
+            None
+        }))
+    }
+
     /// Opens the audit log. `None` without a policy.
     ///
     /// # Errors

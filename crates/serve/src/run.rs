@@ -159,7 +159,7 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
 
     crate::joined::returning::finish(dir, &config)?;
     crate::node::prepare_volume_disk(options, &config)?;
-    let audit = Audit::open(&options.audit)?;
+    let audit = Audit::open_or_resume(&options.audit, dir)?;
     let parts = PlaneParts::open(dir, &config)?;
     let thread = match config.etcd {
         Some(_) => {

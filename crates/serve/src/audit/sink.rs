@@ -154,8 +154,9 @@ fn append(path: &Path) -> std::io::Result<File> {
 }
 
 /// The flags of the audit log.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct Options {
+    /// `none` ends the auditing of earlier starts.
     pub policy: Option<PathBuf>,
     pub path: Option<PathBuf>,
     /// The size at which a file is rotated, in megabytes.

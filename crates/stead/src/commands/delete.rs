@@ -31,6 +31,7 @@ const OWN: [&str; 15] = [
 const OWN_FILES: &[&str] = &[
     "alerts.json",
     "archives.json",
+    "audit.json",
     "volume-disk.img",
     "volume-disk.json",
     "stead.log",

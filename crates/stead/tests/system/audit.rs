@@ -136,4 +136,12 @@ fn what_the_policy_asks_for_is_written() {
     let stranger =
         events.iter().find(|event| event["requestURI"] == "/healthz/x" && event["stage"] == "ResponseComplete");
     assert_eq!(stranger.expect("a request with a wrong token")["responseStatus"]["code"], 401);
+
+    for (flags, is_audited) in [("", true), ("--audit-policy-file none", false), ("", false)] {
+        cluster.sh(": > log/audit.log").ok();
+        cluster.start(&format!("--no-node {flags}")).ok();
+        cluster.kubectl("get deployments").ok();
+        cluster.stead("down").ok();
+        assert_eq!(cluster.sh("cat log/audit.log").ok().contains("deployments"), is_audited, "{flags}");
+    }
 }

@@ -158,11 +158,13 @@ pub const SITE: &[Flag] = &[
         .shows(|options| options.node_name.clone()),
 ];
 
-/// These count for one start only.
+/// `cluster.json` has none of these. Only those of the audit log outlast a start, in a file of their own.
 pub const LOGS: &[Flag] = &[
-    Flag::new("--audit-policy-file", Form::File)
+    Flag::new("--audit-policy-file", Form::FileOrNone)
         .help("Audit policy (audit.k8s.io/v1); without one nothing is audited")
-        .sets(|options, value| set_some(&mut options.audit.policy, absolute(value)?))
+        .sets(|options, value| {
+            set_some(&mut options.audit.policy, if value == "none" { value.into() } else { absolute(value)? })
+        })
         .shows(|options| path_text(&options.audit.policy)),
     Flag::new("--audit-log-path", Form::File)
         .help("File for audit events, one JSON object per line")
