@@ -27,6 +27,11 @@ pub fn is_suspended(snapshot: &Snapshot, schedule: &Object) -> bool {
     since.is_some_and(|text| schedule.meta.creation_timestamp <= Some(text.parse().unwrap_or(Timestamp::MAX)))
 }
 
+/// Whether the cluster was restored and has not taken over, so that its original may still run.
+pub fn is_restored_copy(snapshot: &Snapshot) -> bool {
+    snapshot.get(&key()).is_some_and(|namespace| namespace.meta.annotation(SUSPENDED_SINCE).is_some())
+}
+
 /// All objects of a kind, if the event may have ended the suspension.
 pub fn woken_by_take_over(snapshot: &Snapshot, event: &Event, kind: KindName) -> Vec<Key> {
     if event.object.meta.annotation(ID).is_none() || *event.key() != key() {

@@ -9,6 +9,7 @@ use std::{fs, io};
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use stead_client::routes::problems::Problem;
+use stead_control::facts::cluster::is_restored_copy;
 use stead_io::clock;
 
 use super::ledger::{Ledger, State};
@@ -121,6 +122,11 @@ impl Reporter {
         // Only a missing heartbeat can tell that the webhook is broken.
         let is_well = failure.is_none() && leader.is_some_and(|server| server.plane.outage().is_none());
         match &settings.heartbeat {
+            // The calls of a copy would hide the death of its original.
+            Some(_) if leader.is_some_and(|server| is_restored_copy(&server.plane.head().store.snapshot)) => {
+                let why = "this restored cluster sends no heartbeat; if it replaces its original, run `stead repository take-over`";
+                self.heartbeats = Calls { failure: Some(Arc::new(why.into())), ..Calls::default() };
+            }
             Some(target) if is_well && !leader.is_some_and(self.rules.is_site_overdue) => {
                 if self.heartbeats.have_rested(REPEAT_SECONDS) {
                     self.heartbeats.note(target.call(None), "the heartbeat fails");

@@ -72,8 +72,13 @@ fn problems_and_their_end_are_told_once_whichever_servers_are_left() {
     serves_what_the_rules_name(cluster);
 
     let targets = "--webhook http://me:hidden@192.168.1.4/hidden --heartbeat http://192.168.1.4/beat";
-    cluster.sh(&format!("stead alerts set {targets} --after 2s --name shop --data-dir b")).ok();
+    let as_restored = "annotate namespace kube-system stead.local/schedules-suspended-since";
+    cluster.kubectl(&format!("{as_restored}=2020-01-01T00:00:00Z")).ok();
+    cluster.sh(&format!("stead alerts set {targets} --after 1h --name shop --data-dir b")).ok();
+    cluster.eventually("for server in a b c; do stead status --data-dir $server; done | grep 'sends no heartbeat'");
+    cluster.kubectl(&format!("{as_restored}-")).ok();
     receives("GET /beat");
+    cluster.sh(&format!("stead alerts set {targets} --after 2s --name shop --data-dir b")).ok();
     cluster.sh("stead alerts test --data-dir c").says("has taken a test message");
     receives("POST /hidden Basic bWU6aGlkZGVu");
     assert!(cluster.feed("kubectl --as tenant create --raw /-/alerts -f -", "{}").fails().contains("Forbidden"));
