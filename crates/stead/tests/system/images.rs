@@ -76,6 +76,17 @@ pub fn postgres(name: &str) -> Image {
     postgres_with(name, &[])
 }
 
+/// Like the official image, it starts as root, creates a database in `PGDATA` with `POSTGRES_PASSWORD`, and changes its user.
+pub fn postgres_with_entry_point(name: &str) -> Image {
+    let as_user = r#"[ -s $PGDATA/PG_VERSION ] || initdb --pwfile /tmp/password; exec postgres -h "*""#;
+    let script = format!(
+        "mkdir -p $PGDATA; chown 999 $PGDATA; echo ${{POSTGRES_PASSWORD:?}} > /tmp/password; exec su -p postgres -c '{as_user}'"
+    );
+    let mut image = postgres(name);
+    image.config["Entrypoint"] = json!(["sh", "-ec", script]);
+    image
+}
+
 /// Adds further programs of this machine to [`postgres`].
 pub fn postgres_with(name: &str, programs: &[&str]) -> Image {
     let home = postgres_home();

@@ -10,6 +10,7 @@ use crate::text::{difference, steps};
 
 /// The pages write this where the reader pastes the command that a server has printed.
 const JOIN: &str = "stead join --server ADDRESS --token TOKEN --ca-hash HASH";
+const VERIFY: &str = "Verify the data";
 const STEP_SECONDS_MAX: &str = "330";
 
 /// A section of the runbooks, with the command that causes its loss.
@@ -68,6 +69,7 @@ impl Reader {
             // A restore reports on standard error.
             .replace("stead restore", "2>&1 stead restore")
             .replace("/mnt/backups", &backups)
+            .replace("--before 14:05", &format!("--before {}", jiff::Timestamp::now()))
             .replace("stead up", "stead up --eviction-hard 'nodefs.available<10Mi'");
         fs::write(cluster.dir.join("step"), format!("hostname {machine}\n{commands}")).unwrap();
         let shell = format!(
@@ -100,6 +102,13 @@ impl Reader {
                 self.load_image(machine);
             }
         }
+    }
+
+    fn recover(&mut self, heading: &str) {
+        let section = runbook(heading);
+        self.follow(&section);
+        let server = section.lines().find_map(|line| line.trim().strip_prefix("# on ")).unwrap();
+        self.follow(&runbook(VERIFY).replace("```sh\n", &format!("```sh\n# on {server}\n")));
     }
 
     /// The machines reach no registry.
@@ -135,18 +144,21 @@ fn runbook(heading: &str) -> String {
 fn each_runbook_has_a_test() {
     for heading in page("runbooks.md").lines().filter_map(|line| line.strip_prefix("## ")) {
         let is_mishap = MISHAPS.iter().any(|mishap| mishap.heading == heading);
-        assert!(is_mishap || DISASTERS.iter().any(|disaster| disaster.heading == heading), "{heading}");
+        assert!(
+            is_mishap || heading == VERIFY || DISASTERS.iter().any(|disaster| disaster.heading == heading),
+            "{heading}"
+        );
     }
 }
 
 #[test]
 #[ignore = "part of `cargo xtask test --long`"]
 fn the_tutorial_leads_to_three_machines_whose_loss_is_recovered() {
-    let mut reader = Reader::new("tutorial", &images::postgres("postgres:15"));
+    let mut reader = Reader::new("tutorial", &images::postgres_with_entry_point("postgres:15"));
     reader.follow(&page("tutorial.md"));
     for disaster in DISASTERS {
         reader.destroy(disaster.lost);
-        reader.follow(&runbook(disaster.heading));
+        reader.recover(disaster.heading);
     }
     reader.finish();
 }
@@ -154,13 +166,13 @@ fn the_tutorial_leads_to_three_machines_whose_loss_is_recovered() {
 #[test]
 #[ignore = "part of `cargo xtask test --long`"]
 fn one_machine_recovers_by_the_runbooks() {
-    let mut reader = Reader::new("runbooks", &images::postgres("postgres:15"));
+    let mut reader = Reader::new("runbooks", &images::postgres_with_entry_point("postgres:15"));
     let tutorial = page("tutorial.md");
     let (on_one_machine, _) = tutorial.split_once("## 4. Add two machines").unwrap();
     reader.follow(on_one_machine);
     for mishap in MISHAPS {
         reader.run("a", mishap.cause);
-        reader.follow(&runbook(mishap.heading));
+        reader.recover(mishap.heading);
     }
     reader.finish();
 }
