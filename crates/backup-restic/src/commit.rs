@@ -55,7 +55,7 @@ fn save_audited(
         index = Index::read(opened)?;
         why = found;
     }
-    Err(Kind::Damaged.error(format!("it loses data of the new backup: {why}; run `stead backup --verify`")))
+    Err(Kind::Damaged.error(format!("it loses data of the new backup: {why}; run `stead verify REPOSITORY`")))
 }
 
 fn write_snapshot(opened: &Opened, snapshot: SnapshotFile, hostname: String) -> Result<()> {

@@ -146,7 +146,7 @@ fn fetch_pieces(
         // A failure of the storage is reported in place of this.
         let data = data.ok_or_else(|| crate::failure::Failure {
             kind: crate::Kind::Damaged,
-            message: format!("it is damaged: blob {blob} is corrupt; `stead backup --verify` names the backups"),
+            message: format!("it is damaged: blob {blob} is corrupt; `stead verify REPOSITORY` names the backups"),
             corrupt_data: Some(*blob),
         })?;
         for (at, block) in

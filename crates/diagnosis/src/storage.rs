@@ -211,7 +211,7 @@ pub fn snapshot(cluster: &Cluster, _: &Object, value: &Value) -> Option<Advice> 
 fn suspended() -> Option<Advice> {
     advice!(
         "runs no schedules, because this cluster is a restored copy",
-        "if it replaces the original, run `stead backup --take-over`"
+        "if it replaces the original, run `stead repository take-over`"
     )
 }
 

@@ -15,7 +15,7 @@ pub const ANCESTORS: &str = "stead.local/restored-from";
 pub const SUSPENDED_SINCE: &str = "stead.local/schedules-suspended-since";
 
 pub const SUSPENSION: &str =
-    "suspended, because this cluster is a restored copy; if it replaces the original, run `stead backup --take-over`";
+    "suspended, because this cluster is a restored copy; if it replaces the original, run `stead repository take-over`";
 
 pub fn key() -> Key {
     Key::new(NAMESPACE, "", "kube-system")

@@ -82,7 +82,7 @@ impl Settings {
     pub fn targets(&self) -> Option<String> {
         let mut parts = Vec::new();
         if let Some(webhook) = &self.webhook {
-            parts.push(format!("what lasts {} s goes to {webhook}", self.after_seconds));
+            parts.push(format!("problems that last {} s are posted to {webhook}", self.after_seconds));
         }
         if let Some(heartbeat) = &self.heartbeat {
             parts.push(format!("heartbeats go to {heartbeat}"));

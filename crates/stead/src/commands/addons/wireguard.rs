@@ -28,7 +28,7 @@ pub(super) fn enable(data_dir: &Path) -> Result<()> {
     tell!("* Verifying wireguard addon...");
     let verified = wait_for_keys(data_dir);
     annotate_system(data_dir, STAGE, verified.is_ok().then_some("true"))?;
-    verified.inspect(|()| tell!("* The machines have to reach each other at UDP port 51821"))
+    verified.inspect(|()| tell!("* The machines have to reach each other at UDP port 51821\n* This encrypts the traffic of pods, but not that of replicated volumes"))
 }
 
 pub(super) fn disable(data_dir: &Path) -> Result<()> {

@@ -48,7 +48,7 @@ pub(crate) fn take_over(data_dir: &Path) -> Result<()> {
     let patch = json!({"metadata": {"annotations": {SUSPENDED_SINCE: null}}});
     Client::new(data_dir).patch(PATH, &patch)?;
     tell!(
-        "cluster {} has taken over from {:.8}, and its schedules run; the original's backups stay until you --forget them",
+        "cluster {} has taken over from {:.8}, and its schedules run; the original's backups stay until `stead repository forget` removes them",
         identity.label(),
         identity.ancestors[0]
     );
