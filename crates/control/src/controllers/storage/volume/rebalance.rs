@@ -141,14 +141,18 @@ impl<'a> Replica<'a> {
         if options.leader.as_ref().is_some_and(|leader| leader.matches(&pod.meta.labels)) {
             return Err(format!("pod {} is the leader", pod.key.name));
         }
-        // An operator guards its primary in this way, so waiting would not help.
+        let replica = Replica { pod, owner: &owner.uid, set, options };
+        // An operator guards its primary in this way, so waiting would not help. While a member is away, the budget of
+        // the replicas may count one pod too.
         let is_of_one_pod = |budget: &&Object| {
             budget.view::<PodDisruptionBudget>().status.as_ref().is_some_and(|status| status.expected_pods == Some(1))
         };
-        if let Some(budget) = exhausted_budgets(view, pod).into_iter().find(is_of_one_pod) {
+        if let Some(budget) = exhausted_budgets(view, pod).into_iter().find(is_of_one_pod)
+            && replica.unrest(view).is_none()
+        {
             return Err(format!("the disruption budget {} guards pod {} alone", budget.key.name, pod.key.name));
         }
-        Ok(Replica { pod, owner: &owner.uid, set, options })
+        Ok(replica)
     }
 
     fn owned<'v>(&self, view: &View<'v>, kind: KindName) -> impl Iterator<Item = &'v Arc<Object>> {
@@ -160,6 +164,14 @@ impl<'a> Replica<'a> {
 
     /// Why the set cannot spare the pod now.
     pub fn obstacle(&self, view: &View) -> Option<String> {
+        self.unrest(view).or_else(|| {
+            let budget = exhausted_budgets(view, self.pod).pop()?;
+            Some(format!("the disruption budget {} allows no eviction", budget.key.name))
+        })
+    }
+
+    /// Why the set is not complete and ready.
+    fn unrest(&self, view: &View) -> Option<String> {
         let pods: Vec<&Arc<Object>> = self.owned(view, POD).filter(|pod| !facts::is_finished(&pod.view())).collect();
         let mut seconds = READY_SECONDS_MIN;
         if let Some(set) = self.set {
@@ -186,8 +198,7 @@ impl<'a> Replica<'a> {
                 return Some(format!("pod {} has not been ready for {seconds} seconds", pod.key.name));
             }
         }
-        let budget = exhausted_budgets(view, self.pod).pop()?;
-        Some(format!("the disruption budget {} allows no eviction", budget.key.name))
+        None
     }
 
     /// Names another replica whose move has begun and whose successor has no node yet.
