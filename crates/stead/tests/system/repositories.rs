@@ -210,10 +210,10 @@ fn a_restored_copy_leaves_the_backups_of_its_original_alone() {
     cluster.sh("mkfifo stalled; stead restore stalled --data-dir data & until [ -e data/restore.unfinished ]; do sleep 0.1; done; kill -9 $!; wait").ok();
     refuses(cluster.start("").fails(), "has not finished");
     refuses(cluster.stead("server").fails(), "has not finished");
-    restore("--data-dir data 2>&1").says("--take-over");
+    restore("--data-dir data 2>&1").says("repository take-over");
     refuses(cluster.start("--wait --wait-timeout 2s").fails(), "db");
     crate::images::load(cluster, &crate::images::busybox("box:1"));
-    shows(cluster, "setbackup often", "Suspended: .*--take-over");
+    shows(cluster, "setbackup often", "Suspended: .*repository take-over");
     shows(cluster, "backuprepository disk", "Ready: .*suspended");
     let of_original = || list().matches(&original).count();
     let before = of_original();
