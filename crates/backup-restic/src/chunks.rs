@@ -1,7 +1,7 @@
 //! Cuts a file into chunks, and stores those that the repository lacks.
 //!
-//! Databases overwrite their files in place. So up to the last chunk that is still in its place, a file keeps the cuts of
-//! its last upload. The rest is cut by its content as restic does it, which also finds data that has moved.
+//! Databases overwrite their files in place. So up to the last chunk that is still in its place, a file keeps the cuts
+//! of its last upload. The rest is cut by its content as restic does it, which also finds data that has moved.
 
 use std::sync::OnceLock;
 

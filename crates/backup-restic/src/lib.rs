@@ -3,8 +3,8 @@
 //! A backup is several restic snapshots with one id in their tags: a part from each machine, and last the record, which
 //! has the objects. Without its record a backup does not exist, so one that fails harms no other.
 //!
-//! The library reads trees and plans prunings (`library.rs`). Its archiver can only read whole files, so `save.rs` writes
-//! the backups. The results of both take effect only after `audit.rs` has checked them.
+//! The library reads trees and plans prunings (`library.rs`). Its archiver can only read whole files, so `save.rs`
+//! writes the backups. The results of both take effect only after `audit.rs` has checked them.
 //!
 //! [`Run::run`] carries out a [`Task`] in a process of its own. The binary has to call [`worker::main`] for
 //! [`worker::COMMAND`].

@@ -1,6 +1,7 @@
 //! Uploads the changed files of volumes while their pods write, so that the copy of a backup has little left to stage.
 //!
-//! It writes no snapshot, so it need not show one moment. A file that it cannot read is left to the copy, which reports that.
+//! It writes no snapshot, so it need not show one moment. A file that it cannot read is left to the copy, which reports
+//! that.
 
 use std::collections::HashMap;
 use std::io;

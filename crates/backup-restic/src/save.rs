@@ -112,7 +112,8 @@ fn upload_file(
     Ok(Uploaded { version: contents.version, data_bytes: contents.data_bytes, chunks })
 }
 
-/// `restic prune` may have removed chunks since the ledger was checked. The volume still has them, unless it has changed.
+/// `restic prune` may have removed chunks since the ledger was checked. The volume still has them, unless it has
+/// changed.
 fn upload_again<'a>(
     chunker: &Chunker,
     outline: &Outline,

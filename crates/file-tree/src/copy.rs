@@ -205,7 +205,8 @@ impl Copies {
         self.copies.iter().find(|copy| copy.to == to).map(|copy| copy.mirror.excluded.clone()).unwrap_or_default()
     }
 
-    /// Writes the outlines of thin copies, after the last pass and outside of the pause. [`Copies::finish`] includes this.
+    /// Writes the outlines of thin copies, after the last pass and outside of the pause. [`Copies::finish`] includes
+    /// this.
     pub fn complete(&mut self) -> io::Result<()> {
         self.for_each(Copy::complete, drop)
     }

@@ -1,7 +1,7 @@
 //! What a machine remembers of a volume's upload into one repository: the chunks of each file.
 //!
-//! A ledger is a cache. Its user checks that the repository still has a chunk, and one that is lost only costs a reading
-//! of all files. It knows files by their inodes, so renames and links upload nothing.
+//! A ledger is a cache. Its user checks that the repository still has a chunk, and one that is lost only costs a
+//! reading of all files. It knows files by their inodes, so renames and links upload nothing.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};

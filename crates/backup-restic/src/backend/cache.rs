@@ -1,7 +1,8 @@
 //! Copies of a repository's snapshots, index files, notes and packs of trees on this machine, still encrypted.
 //!
-//! Guarantee: a copy is used only if it matches its id, and if the last listing has shown the file with the size and the
-//! time that it had when it was read. So the cache hides neither a removal nor an overwrite. Its failures cost only time.
+//! Guarantee: a copy is used only if it matches its id, and if the last listing has shown the file with the size and
+//! the time that it had when it was read. So the cache hides neither a removal nor an overwrite. Its failures cost only
+//! time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

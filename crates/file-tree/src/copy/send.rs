@@ -1,7 +1,8 @@
 //! The source of a copy on another machine. It remembers a digest of each block that it has sent, so a later pass sends
 //! only the blocks that differ, and the other machine reads nothing.
 //!
-//! Where it can, it also keeps a clone of each large file as it was sent. A later pass then reads only what has changed.
+//! Where it can, it also keeps a clone of each large file as it was sent. A later pass then reads only what has
+//! changed.
 
 use std::collections::BTreeMap;
 use std::fs::File;

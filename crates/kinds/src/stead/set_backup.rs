@@ -169,7 +169,8 @@ pub struct BackupStatus {
     /// The cluster that has made the backup. Only the record in a SetRestore's status has this.
     #[cfg_attr(test, schemars(skip))]
     pub cluster: Option<String>,
-    /// While it is Pending: the claims whose files are uploaded ahead, before any hook runs. The list is empty afterwards.
+    /// While it is Pending: the claims whose files are uploaded ahead, before any hook runs. The list is empty
+    /// afterwards.
     pub preloading: Option<Vec<String>>,
     /// How much is uploaded.
     pub progress: Option<String>,

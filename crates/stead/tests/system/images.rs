@@ -76,7 +76,8 @@ pub fn postgres(name: &str) -> Image {
     postgres_with(name, &[])
 }
 
-/// Like the official image, it starts as root, creates a database in `PGDATA` with `POSTGRES_PASSWORD`, and changes its user.
+/// Like the official image, it starts as root, creates a database in `PGDATA` with `POSTGRES_PASSWORD`, and changes its
+/// user.
 pub fn postgres_with_entry_point(name: &str) -> Image {
     let as_user = r#"[ -s $PGDATA/PG_VERSION ] || initdb --pwfile /tmp/password; exec postgres -h "*""#;
     let script = format!(

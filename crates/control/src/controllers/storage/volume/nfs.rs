@@ -74,8 +74,8 @@ fn check(claim: &Object) -> Result<(), String> {
     unsupported.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, why)| Err(why.into()))
 }
 
-/// Keeps the directory of a volume that has lost its claim, if it has the data of another. Returns whether the volume is
-/// written. That happens before it is Released, so before its node would delete anything.
+/// Keeps the directory of a volume that has lost its claim, if it has the data of another. Returns whether the volume
+/// is written. That happens before it is Released, so before its node would delete anything.
 pub fn spare_if_shared(view: &View, volume: &Object, plan: &mut Plan) -> bool {
     let Some(directory) = NfsDirectory::of_volume(volume) else { return false };
     if directory.on_delete == OnDelete::Retain || crate::plan::lookup::claim_of_volume(view, volume).is_some() {
