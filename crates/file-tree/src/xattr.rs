@@ -1,5 +1,6 @@
 //! Reads extended attributes, among them ACLs and capabilities.
 
+use std::fs::File;
 use std::io;
 use std::path::Path;
 
@@ -32,6 +33,10 @@ pub fn read(path: &Path) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         }
     }
     Ok(found)
+}
+
+pub(crate) fn has_none(file: &File) -> bool {
+    matches!(rustix::fs::flistxattr(file, &mut [0u8; 1][..]), Ok(0))
 }
 
 /// The attribute with which a directory hides those of lower layers. Only the machine's root has trusted attributes.

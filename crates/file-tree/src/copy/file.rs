@@ -105,8 +105,13 @@ impl Attributes {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             extended => extended?,
         };
+        Ok(Attributes { extended, ..Attributes::basic(stat) })
+    }
+
+    /// For a file without extended attributes.
+    pub fn basic(stat: &Stat) -> Attributes {
         let times = [(stat.st_atime, stat.st_atime_nsec as u32), (stat.st_mtime, stat.st_mtime_nsec as u32)];
-        Ok(Attributes { owner: (stat.st_uid, stat.st_gid), mode: stat.st_mode & 0o7777, extended, times })
+        Attributes { owner: (stat.st_uid, stat.st_gid), mode: stat.st_mode & 0o7777, extended: Vec::new(), times }
     }
 
     /// The order matters: another owner takes capabilities and modes away.

@@ -250,10 +250,13 @@ impl Walk<'_> {
 
     /// Copies anything but a directory, and returns its handle if it has one. `None` if it is gone.
     fn file(&mut self, parent: &File, name: &CStr, stat: &Stat, to: &Path) -> io::Result<Option<Option<Handle>>> {
+        let mut may_have_extended = true;
         let handle = match FileType::from_raw_mode(stat.st_mode) {
             FileType::RegularFile => {
                 let Some(from) = open(parent, name, stat)? else { return Ok(None) };
                 self.target.contents(&from, self.versions.of(stat), to)?;
+                // Far quicker than a lookup by path, and most files have none.
+                may_have_extended = !crate::xattr::has_none(&from);
                 Handle::of(from.as_fd(), c"")
             }
             FileType::Symlink => {
@@ -268,7 +271,9 @@ impl Walk<'_> {
                 Handle::of(parent.as_fd(), name)
             }
         };
-        self.target.attributes(to, Attributes::read(&reached(parent, name), stat)?).map(|()| Some(handle))
+        let attributes =
+            if may_have_extended { Attributes::read(&reached(parent, name), stat)? } else { Attributes::basic(stat) };
+        self.target.attributes(to, attributes).map(|()| Some(handle))
     }
 
     /// The path in the source that belongs to one in the copy.

@@ -3,7 +3,7 @@
 //! Its directory has the outline, and a sparse file for each file that may differ from the ledger. So it takes the room
 //! of the changes since the last upload, whatever the size of the volume and the number of its files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io;
@@ -140,8 +140,13 @@ impl Thin {
     }
 
     fn replace(&mut self, path: &Path, kind: Kind) -> io::Result<()> {
-        self.remove(path)?;
-        self.entries.insert(path.into(), Entry { kind, attributes: Attributes::default() });
+        let entry = Entry { kind, attributes: Attributes::default() };
+        if let btree_map::Entry::Vacant(vacant) = self.entries.entry(path.into()) {
+            vacant.insert(entry);
+        } else {
+            self.remove(path)?;
+            self.entries.insert(path.into(), entry);
+        }
         Ok(())
     }
 }
