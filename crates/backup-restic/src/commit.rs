@@ -40,7 +40,7 @@ fn save_audited(
 ) -> Result<u64> {
     let mut why = String::new();
     for _ in 0..ATTEMPTS_MAX {
-        let Saved { snapshot, data_bytes } = save(opened, &index, backup, members)?;
+        let Saved { snapshot, data_bytes } = save(opened, lock, &index, backup, members)?;
         drop(index);
         index = Index::read(opened)?;
         let mut audit = Audit::new(opened, &index, State::Sound);

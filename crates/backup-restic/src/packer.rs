@@ -18,6 +18,7 @@ use zstd::bulk::{Compressor, Decompressor};
 use crate::backend::path_of;
 use crate::cipher::{id_of, sha256};
 use crate::index::{Blob, Index, State};
+use crate::lock::Lock;
 use crate::open::Opened;
 
 /// Each may hold a pack in memory while it waits for the storage.
@@ -43,10 +44,11 @@ struct Plain {
 }
 
 /// Returns when all blobs that `work` has added are in the repository.
-pub fn run<T>(opened: &Opened, index: &Index, work: impl FnOnce(&Packer) -> Result<T>) -> Result<T> {
+pub fn run<T>(opened: &Opened, lock: &Lock, index: &Index, work: impl FnOnce(&Packer) -> Result<T>) -> Result<T> {
     let (queue, waiting) = sync_channel(THREADS);
     let writer = Writer {
         opened,
+        lock,
         level: opened.config()?.zstd()?,
         waiting: Mutex::new(Some(waiting)),
         data: Mutex::default(),
@@ -93,6 +95,7 @@ impl Packer<'_> {
 
 struct Writer<'a> {
     opened: &'a Opened,
+    lock: &'a Lock,
     /// `None`: the repository has no compression.
     level: Option<i32>,
     waiting: Mutex<Option<Receiver<Plain>>>,
@@ -206,6 +209,8 @@ impl Writer<'_> {
         let file = std::mem::take(file);
         if !file.packs.is_empty() {
             let bytes = if self.level.is_some() { cipher.encode_compressed(&file)? } else { cipher.encode(&file)? };
+            // Without the lock the packs may be gone, or this may be a new repository with another key.
+            self.lock.confirm()?;
             backend.add(FileType::Index.dirname(), bytes)?;
         }
         Ok(())

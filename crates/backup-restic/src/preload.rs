@@ -16,6 +16,7 @@ use stead_file_tree::sparse::Sparse;
 
 use crate::chunks::Chunker;
 use crate::index::Index;
+use crate::lock::Lock;
 use crate::open::Opened;
 use crate::packer::{self, Packer};
 use crate::{parallel, save};
@@ -30,8 +31,8 @@ pub struct LiveVolume {
     pub staging: PathBuf,
 }
 
-pub fn preload(opened: &Opened, volumes: &[LiveVolume]) -> Result<()> {
-    let ledgers: Vec<Ledger> = packer::run(opened, &Index::read(opened)?, |packer| {
+pub fn preload(opened: &Opened, lock: &Lock, volumes: &[LiveVolume]) -> Result<()> {
+    let ledgers: Vec<Ledger> = packer::run(opened, lock, &Index::read(opened)?, |packer| {
         volumes.iter().map(|volume| upload(opened, packer, volume)).collect()
     })?;
     for (volume, ledger) in volumes.iter().zip(ledgers) {

@@ -18,6 +18,7 @@ use stead_file_tree::sparse::Sparse;
 
 use crate::chunks::Chunker;
 use crate::index::Index;
+use crate::lock::Lock;
 use crate::open::Opened;
 use crate::trees::Trees;
 use crate::{Backup, catalog, packer, parallel};
@@ -53,7 +54,7 @@ pub struct Saved {
     pub data_bytes: u64,
 }
 
-pub fn save(opened: &Opened, index: &Index, backup: &Backup, sources: &[Source]) -> Result<Saved> {
+pub fn save(opened: &Opened, lock: &Lock, index: &Index, backup: &Backup, sources: &[Source]) -> Result<Saved> {
     let mut sources = sources.to_vec();
     sources.sort_by(|one, other| Path::new(&one.name).cmp(Path::new(&other.name)));
     let outlines: Vec<Outline> = sources.iter().map(Source::outline).collect::<Result<_>>()?;
@@ -62,7 +63,7 @@ pub fn save(opened: &Opened, index: &Index, backup: &Backup, sources: &[Source])
 
     let mut snapshot = catalog::new_snapshot(backup);
     let mut ledgers = Vec::new();
-    packer::run(opened, index, |packer| {
+    packer::run(opened, lock, index, |packer| {
         let mut trees = Trees::new(packer);
         for (source, outline) in sources.iter().zip(&outlines) {
             let chunker = Chunker::new(opened, packer, outline.digester)?;

@@ -137,10 +137,7 @@ fn perform_in(opened: &Opened, access: &Access, task: Task) -> Result<Value> {
         }
         Task::AwaitPruning => lock::wait_until_free(opened, Sharing::Shared, LOCK_WAIT)?,
         Task::TryLock => Lock::try_out(opened)?,
-        Task::Preload(volumes) => {
-            let _lock = lock_to_write()?;
-            preload::preload(opened, &volumes)?;
-        }
+        Task::Preload(volumes) => preload::preload(opened, &lock_to_write()?, &volumes)?,
         Task::Save { backup, members } => {
             return Ok(commit::save_part(opened, &lock_to_write()?, &backup, &members)?.into());
         }

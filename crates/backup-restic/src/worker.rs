@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
+use std::io::ErrorKind;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
@@ -76,7 +77,18 @@ impl Run for Access {
             // It may be waiting for the disk of a volume, which says nothing about the repository.
             stall::within(&format!("process {}", worker.id()), STALL_MAX, move || worker.wait())
         };
-        answer.and_then(|answer| Ok(answer.outcome?)).with_context(context)
+        answer.map_err(name_the_worker).and_then(|answer| Ok(answer.outcome?)).with_context(context)
+    }
+}
+
+/// A reader would take the end of the worker's channel for the end of the connection to the storage.
+fn name_the_worker(error: anyhow::Error) -> anyhow::Error {
+    let is_ended =
+        error.downcast_ref::<std::io::Error>().is_some_and(|cause| cause.kind() == ErrorKind::ConnectionAborted);
+    if is_ended {
+        error.context(format!("the process `stead {COMMAND}` was stopped before it had finished"))
+    } else {
+        error
     }
 }
 

@@ -4,6 +4,7 @@ use stead_file_tree::copy::{Copies, Writers};
 
 use super::*;
 use crate::LiveVolume;
+use crate::lock::{Lock, Sharing};
 
 impl Fixture {
     fn preload(&self) {
@@ -140,6 +141,16 @@ fn data_that_is_pruned_during_a_backup_is_read_again_unless_it_has_changed() {
 
     fixture.sh("echo rotten >> ledger");
     fixture.restore(&fixture.commit(fixture.save("db", fixture.thin_copy("")))).unwrap();
+}
+
+#[test]
+fn an_upload_that_has_lost_its_lock_writes_no_index() {
+    let fixture = Fixture::new();
+    let opened = fixture.opened();
+    let lock = Lock::take(&opened, Sharing::Shared, Default::default()).unwrap();
+    fixture.change("put table 0 9; rm ../repository/locks/*");
+    assert!(crate::commit::save_part(&opened, &lock, &Backup::default(), &fixture.source()).is_err());
+    assert_eq!(fixture.sh("find repository -path '*/index/*'"), "");
 }
 
 #[test]
