@@ -144,6 +144,14 @@ fn data_that_is_pruned_during_a_backup_is_read_again_unless_it_has_changed() {
 }
 
 #[test]
+fn a_thin_copy_keeps_the_holes_between_small_writes() {
+    let fixture = Fixture::new();
+    let copy = fixture.thin_copy("for n in $(seq 40); do put index ${n}00 9; done");
+    assert!(fixture.kibibytes("thin") < fixture.kibibytes("volume") + 100);
+    fixture.restore(&fixture.commit(fixture.save("db", copy))).unwrap();
+}
+
+#[test]
 fn an_upload_that_has_lost_its_lock_writes_no_index() {
     let fixture = Fixture::new();
     let opened = fixture.opened();

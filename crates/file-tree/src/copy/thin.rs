@@ -251,20 +251,29 @@ impl Staging {
     fn copy_range(&mut self, from: &Sparse, before: &Sparse, to: &File, range: Range<u64>) -> io::Result<()> {
         for start in range.clone().step_by(STEP_BYTES) {
             let step = start..range.end.min(start + STEP_BYTES as u64);
-            let Some(span) = [from, before].iter().flat_map(|file| file.data_in(step.clone())).reduce(hull) else {
-                continue;
-            };
-            from.read(span.clone(), &mut self.wanted)?;
-            before.read(span.clone(), &mut self.found)?;
-            if self.wanted != self.found {
-                self.room.take(self.wanted.len() as u64)?;
-                to.write_all_at(&self.wanted, span.start)?;
+            for span in data_of_either(from, before, step) {
+                from.read(span.clone(), &mut self.wanted)?;
+                before.read(span.clone(), &mut self.found)?;
+                if self.wanted != self.found {
+                    self.room.take(self.wanted.len() as u64)?;
+                    to.write_all_at(&self.wanted, span.start)?;
+                }
             }
         }
         Ok(())
     }
 }
 
-fn hull(one: Range<u64>, other: Range<u64>) -> Range<u64> {
-    one.start.min(other.start)..one.end.max(other.end)
+/// The parts of the range that are not a hole in both files, in order.
+fn data_of_either(one: &Sparse, other: &Sparse, range: Range<u64>) -> Vec<Range<u64>> {
+    let mut parts = Vec::from_iter(one.data_in(range.clone()).chain(other.data_in(range)));
+    parts.sort_by_key(|part| part.start);
+    let mut merged: Vec<Range<u64>> = Vec::new();
+    for part in parts {
+        match merged.last_mut() {
+            Some(last) if part.start <= last.end => last.end = last.end.max(part.end),
+            _ => merged.push(part),
+        }
+    }
+    merged
 }
