@@ -270,6 +270,9 @@ pub struct ClusterBackup {
     /// The claims that could not be read or whose machines have not taken part, and the nodes that were out of reach.
     pub missed: Vec<String>,
     pub absent: BTreeSet<String>,
+    /// The errors of the machines that could not write to the repository.
+    #[serde(default)]
+    pub failed_uploads: Vec<String>,
     /// Why older backups or their data have not been removed.
     #[serde(default)]
     pub prune_error: Option<String>,
@@ -284,7 +287,11 @@ impl ClusterBackup {
         for node in &self.absent {
             why += &format!("; node {node} is out of reach or has an earlier release");
         }
-        let kind = if self.absent.is_empty() { FailureKind::Damaged } else { FailureKind::Unreachable };
+        for error in &self.failed_uploads {
+            why += &format!("; {error}");
+        }
+        let has_all_machines = self.absent.is_empty() && self.failed_uploads.is_empty();
+        let kind = if has_all_machines { FailureKind::Damaged } else { FailureKind::Unreachable };
         Err(kind.because(why))
     }
 }

@@ -27,6 +27,8 @@ pub enum Mood {
     /// Delays, refuses and cuts some requests and responses.
     Flaky,
     Full,
+    /// Refuses only the machine `far`.
+    FullForFar,
 }
 
 #[derive(Default)]
@@ -115,8 +117,9 @@ fn relay(client: &TcpStream, proxy: &Mutex<Proxy>) -> io::Result<()> {
             let (mood, fault) = (state.mood, (is_head && state.mood == Mood::Flaky).then_some(state.requests % 19));
             state.faults += usize::from(matches!(fault, Some(0 | 8)));
             drop(state);
+            let is_full = mood == Mood::Full || mood == Mood::FullForFar && address.contains("192.168.2.2");
             match fault {
-                _ if mood == Mood::Full && piece.starts_with(b"PUT /") => return refuse("403 Forbidden", FULL),
+                _ if is_full && piece.starts_with(b"PUT /") => return refuse("403 Forbidden", FULL),
                 Some(0) => return refuse("503 Slow Down", ""),
                 Some(8) => return to.write_all(&piece[..piece.len() - 1]),
                 Some(4 | 13) => std::thread::sleep(Duration::from_millis(100)),

@@ -63,6 +63,9 @@ fn a_spread_set_goes_into_a_bucket_and_comes_back() {
     assert_eq!(cluster.sh(&format!("cd out{member}/files; busybox sh -c '{DESCRIBE}'")).ok(), written[2]);
 
     // Onto fewer machines. An incomplete backup neither displaces the complete one, nor is it restored unasked.
+    bucket.set(Mood::FullForFar);
+    refuses(stead("backup --keep 1 --to").fails(), "is incomplete: it lacks claim default/data-db-2; node far: ");
+    bucket.set(Mood::Flaky);
     cluster.sh("on far stead leave --data-dir far").ok();
     refuses(stead("backup --keep 1 --to").fails(), "is incomplete: it lacks claim default/data-db-2");
     cluster

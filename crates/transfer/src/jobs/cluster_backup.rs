@@ -1,7 +1,7 @@
 //! Backups of all objects with the volumes: into a repository those of all machines, for an archive the server's own.
 //!
-//! Guarantees: the volumes and the objects are those of one moment. If a machine is out of reach or is lost meanwhile,
-//! the others are backed up, and the backup is marked as incomplete.
+//! Guarantees: the volumes and the objects are those of one moment. If a machine is out of reach, is lost meanwhile or
+//! cannot upload its live files, the others are backed up, and the backup is marked as incomplete.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,8 +71,7 @@ async fn attempt(
 ) -> Result<ClusterBackup> {
     let cluster = cluster_identity(context).await?;
     let (machines, absent) = connect_all(context).await?;
-    let volumes = LiveVolumes::All { objects: objects_for_machines(&context.objects()) };
-    order_all(&machines, |_| Order::Preload { access: access.clone(), volumes: volumes.clone() }).await?;
+    let Preloaded { machines, failed_uploads } = preload(context, access, machines).await?;
     let destination = Destination::Repository { id: access.id.clone(), may_leave_out: true };
     let (moment, failures) = copy_between_hooks(context, &machines, destination).await?;
 
@@ -112,7 +111,16 @@ async fn attempt(
         }
     }
     let paused_milliseconds = moment.paused.as_millis() as u64;
-    Ok(ClusterBackup { backup, manifest, objects, paused_milliseconds, missed, absent, prune_error: None })
+    Ok(ClusterBackup {
+        backup,
+        manifest,
+        objects,
+        paused_milliseconds,
+        missed,
+        absent,
+        failed_uploads,
+        prune_error: None,
+    })
 }
 
 /// Returns the sessions, and the nodes that are out of reach.
@@ -133,6 +141,35 @@ async fn connect_all(context: &Context) -> Result<(Vec<Session>, BTreeSet<String
         }
     }
     Ok((machines, absent))
+}
+
+#[derive(Default)]
+struct Preloaded {
+    machines: Vec<Session>,
+    /// The errors of the machines that take no further part.
+    failed_uploads: Vec<String>,
+}
+
+async fn preload(context: &Context, access: &Access, machines: Vec<Session>) -> Result<Preloaded> {
+    let volumes = LiveVolumes::All { objects: objects_for_machines(&context.objects()) };
+    let order = || Order::Preload { access: access.clone(), volumes: volumes.clone() };
+    let calls = Vec::from_iter(machines.iter().map(|machine| machine.order(order())));
+    let mut outcomes = Vec::new();
+    for call in calls {
+        outcomes.push(call.await);
+    }
+    let mut preloaded = Preloaded::default();
+    for (machine, outcome) in machines.into_iter().zip(outcomes) {
+        match outcome {
+            Ok(_) => preloaded.machines.push(machine),
+            // The next attempt connects again, and only this server can write the backup's record.
+            Err(failure) if failure.kind == FailureKind::Unreachable || machine.node == context.own_machine() => {
+                return Err(failure);
+            }
+            Err(failure) => preloaded.failed_uploads.push(failure.message),
+        }
+    }
+    Ok(preloaded)
 }
 
 async fn copy_between_hooks(
