@@ -132,7 +132,9 @@ fn a_set_goes_back_in_time_and_forth_again() {
     write(cluster, "db-0", "morning");
     assert!(cluster.stead("restore sts/db -n shop --yes").fails().contains("no backup has data of sts/db"));
     cluster.stead("backup sts/db -n shop").ok();
-    let stale = cluster.stead("restore sts/db -n shop --dry-run").ok();
+    cluster.kubectl("taint nodes --all full:NoSchedule").ok();
+    let stale = cluster.stead("restore sts/db -n shop --dry-run").says("pod db-0 cannot start again on node");
+    cluster.kubectl("taint nodes --all full-").ok();
     let mistake = jiff::Timestamp::now();
     write(cluster, "db-0", "noon");
     cluster.stead("backup sts/db -n shop").ok();

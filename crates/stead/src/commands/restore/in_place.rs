@@ -11,9 +11,11 @@ use anyhow::{Context, Result, bail, ensure};
 use jiff::Timestamp;
 use stead_api::Key;
 use stead_client::Client;
-use stead_control::names::{POD, SNAPSHOT};
+use stead_control::facts::list;
+use stead_control::names::{NODE, POD, SNAPSHOT};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, RESTORE_COMMAND, RESTORING};
+use stead_kinds::pod::placement::tolerates;
 use stead_kinds::statefulset::addresses::{POD_ADDRESSES, of_replica};
 use stead_planner::claims::{key_of, name_of};
 use stead_planner::point::UNDO;
@@ -132,6 +134,26 @@ impl<'a> InPlace<'a> {
                 && claims().any(|claim| claim.namespace == key.namespace && uses_claim(pod, &claim.name))
         });
         Ok(pods)
+    }
+
+    /// Names the pods whose nodes let them run, but would not take them back, as under disk pressure.
+    pub fn obstacles_to_restart(&self) -> Result<Vec<String>> {
+        let mut obstacles = Vec::new();
+        for (key, pod) in self.pods()? {
+            let name = pod["spec"]["nodeName"].as_str().unwrap_or_default();
+            let Some(node) = self.client.object(&Key::new(NODE, "", name))? else { continue };
+            let tolerations: Vec<_> = stead_json::from_value(pod["spec"]["tolerations"].clone()).unwrap_or_default();
+            for taint in list(&node["spec"]["taints"]) {
+                if taint["effect"] == "NoSchedule" && !tolerates(&tolerations, &stead_json::from_value(taint.clone())?)
+                {
+                    obstacles.push(format!(
+                        "pod {} cannot start again on node {name} while that has the taint {}",
+                        key.name, taint["key"]
+                    ));
+                }
+            }
+        }
+        Ok(obstacles)
     }
 
     /// The pods stay down until [`InPlace::release`].
