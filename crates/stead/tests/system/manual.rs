@@ -179,6 +179,15 @@ fn one_machine_recovers_by_the_runbooks() {
 
 #[test]
 #[ignore = "part of `cargo xtask test --long`"]
+fn the_readme_gets_a_table_back() {
+    let mut reader = Reader::new("front-page", &images::postgres_with_entry_point("postgres:15"));
+    reader.follow(page("tutorial.md").split_once("stead protect").unwrap().0);
+    reader.follow(page("../README.md").split_once("## Start").unwrap().0);
+    reader.finish();
+}
+
+#[test]
+#[ignore = "part of `cargo xtask test --long`"]
 fn postgres_goes_back_to_a_point_in_time() {
     let image = images::postgres_with("postgres-pgbackrest:15", &["/usr/bin/pgbackrest"]);
     let mut reader = Reader::new("point-in-time", &image);
