@@ -140,8 +140,8 @@ fn what_the_policy_asks_for_is_written() {
     for (flags, is_audited) in [("", true), ("--audit-policy-file none", false), ("", false)] {
         cluster.sh(": > log/audit.log").ok();
         cluster.start(&format!("--no-node {flags}")).ok();
-        cluster.kubectl("get deployments").ok();
+        cluster.kubectl("get secrets").ok();
         cluster.stead("down").ok();
-        assert_eq!(cluster.sh("cat log/audit.log").ok().contains("deployments"), is_audited, "{flags}");
+        assert_eq!(cluster.sh("cat log/audit.log").ok().contains("secrets"), is_audited, "{flags}");
     }
 }
