@@ -253,11 +253,16 @@ pub async fn order_all(machines: &[Session], order: impl Fn(&str) -> Order) -> R
     join(machines.iter().map(|machine| machine.order(order(&machine.node))).collect()).await
 }
 
-/// Waits for all calls even if one fails, so that their sessions can take further orders.
+/// The answers of all calls, or the first failure.
 pub async fn join(calls: Vec<Pending>) -> Result<Vec<Answer>> {
+    outcomes_of(calls).await.into_iter().collect()
+}
+
+/// Waits for all calls even if one fails, so that their sessions can take further orders.
+pub async fn outcomes_of(calls: Vec<Pending>) -> Vec<Result<Answer>> {
     let mut outcomes = Vec::new();
     for call in calls {
         outcomes.push(call.await);
     }
-    outcomes.into_iter().collect()
+    outcomes
 }

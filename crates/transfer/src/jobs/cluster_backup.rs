@@ -21,7 +21,7 @@ use stead_store::Snapshot;
 use super::expiry::expire;
 use super::hooks::{Failures, Hooks, sets_with_hooks};
 use super::opening::cluster_identity;
-use crate::context::{Context, Session, order_all};
+use crate::context::{Context, Session, order_all, outcomes_of};
 use crate::job::{Record, Task};
 use crate::manifest::{Gap, Manifest, Volume};
 use crate::moment::{Copier, Moment, Scope, objects_for_machines};
@@ -154,10 +154,7 @@ async fn preload(context: &Context, access: &Access, machines: Vec<Session>) -> 
     let volumes = LiveVolumes::All { objects: objects_for_machines(&context.objects()) };
     let order = || Order::Preload { access: access.clone(), volumes: volumes.clone() };
     let calls = Vec::from_iter(machines.iter().map(|machine| machine.order(order())));
-    let mut outcomes = Vec::new();
-    for call in calls {
-        outcomes.push(call.await);
-    }
+    let outcomes = outcomes_of(calls).await;
     let mut preloaded = Preloaded::default();
     for (machine, outcome) in machines.into_iter().zip(outcomes) {
         match outcome {
