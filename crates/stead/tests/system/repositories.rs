@@ -27,6 +27,22 @@ fn shows(cluster: &Cluster, object: &str, text: &str) {
 }
 
 #[test]
+fn a_retained_volume_that_cannot_be_uploaded_makes_the_backup_incomplete() {
+    let site = Site::up("retained-upload");
+    let cluster = &site.cluster;
+    let bucket = Bucket::start_with_object_lock(&site);
+    site.spread(sets::manifest(cluster, "db", &[]));
+    let volume = cluster.value("pvc data-db-2", "{.spec.volumeName}");
+    let retain = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
+    cluster.kubectl(&format!("patch pv {volume} -p '{retain}'")).ok();
+    cluster.sh("kubectl scale sts db --replicas 2 && kubectl delete pvc data-db-2").ok();
+    shows(cluster, &format!("pv {volume}"), "Released");
+    bucket.set(Mood::FullForFar);
+    let backup = "on server stead backup --to s3://backups/site --credentials bucket.env --data-dir data";
+    refuses(cluster.sh(backup).fails(), "is incomplete: it lacks the volumes of a machine; node far: ");
+}
+
+#[test]
 fn a_spread_set_goes_into_a_bucket_and_comes_back() {
     let site = Site::up("bucket");
     let cluster = &site.cluster;

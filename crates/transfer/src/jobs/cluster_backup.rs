@@ -94,6 +94,10 @@ async fn attempt(
             missed.push(volume.of.clone());
         }
     }
+    // Only a machine with data uploads, even if that belongs to no bound claim.
+    if missed.is_empty() && !failed_uploads.is_empty() {
+        missed.push("the volumes of a machine".into());
+    }
     backup.volumes = members.len() as u64;
     backup.is_incomplete = !missed.is_empty();
     let manifest = Manifest { hook_failures: failures.lines.clone(), ..Manifest::new(true, volumes) };
