@@ -101,7 +101,10 @@ fn upload_file(
     let mut lost = contents.pieces.iter().filter(|piece| !piece.may_differ && !chunker.has(&piece.chunk)).peekable();
     if lost.peek().is_some() {
         upload_again(chunker, outline, path, lost).map_err(|error| {
-            crate::Kind::Transient.error(format!("the repository has lost data of it during the backup: {error:#}"))
+            crate::Kind::Transient.error(format!(
+                "the repository has lost data that this backup needs, as a pruning can cause, and the volume cannot \
+                 supply it ({error:#}); back up again"
+            ))
         })?;
     }
     let chunks = match &contents.staged {

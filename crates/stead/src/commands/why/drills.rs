@@ -40,8 +40,10 @@ pub fn notes(client: Client, asked: &Target) -> Result<Vec<Finding>> {
             _ => "waits for its data or its pods",
         };
         let timeout = SetBackup { spec, status: status.clone() }.drill_spec().timeout();
-        notes.push(note(format!("has had a drill since {begun:.0}, which {work}"),
-format!("it fails after {timeout} s; if its pods need a step before they are ready, use `stead protect --prepare`")));
+        let next = format!(
+            "it fails after {timeout} s; if its pods need a step before they are ready, use `stead protect --prepare`"
+        );
+        notes.push(note(format!("has had a drill since {begun:.0}, which {work}"), next));
         match &status.drill.namespace {
             Some(namespace) => notes.extend(in_namespace(client, namespace)?),
             None => notes.extend(in_sandbox(client, &target)?),
