@@ -39,7 +39,11 @@ fn a_retained_volume_that_cannot_be_uploaded_makes_the_backup_incomplete() {
     shows(cluster, &format!("pv {volume}"), "Released");
     bucket.set(Mood::FullForFar);
     let backup = "on server stead backup --to s3://backups/site --credentials bucket.env --data-dir data";
-    refuses(cluster.sh(backup).fails(), "is incomplete: it lacks the volumes of a machine; node far: ");
+    refuses(cluster.sh(backup).fails(), "is incomplete: it lacks claim default/data-db-2; node far: ");
+    cluster.sh("on far stead down --data-dir far").ok();
+    refuses(cluster.sh(backup).fails(), "it lacks claim default/data-db-2; node far is out of reach");
+    cluster.kubectl("delete node far").ok();
+    cluster.sh(backup).ok();
 }
 
 #[test]

@@ -7,7 +7,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use stead_api::Object;
 use stead_control::facts::state::is_node_ready;
 use stead_control::facts::{cluster, time};
 use stead_control::names::{NODE, VOLUME};
@@ -94,7 +93,7 @@ async fn attempt(
             missed.push(volume.of.clone());
         }
     }
-    // Only a machine with data uploads, even if that belongs to no bound claim.
+    // Only a machine with data uploads, even if it has only snapshots or orphans.
     if missed.is_empty() && !failed_uploads.is_empty() {
         missed.push("the volumes of a machine".into());
     }
@@ -203,15 +202,14 @@ fn is_missed(objects: &Snapshot, volume: &Volume) -> bool {
     match (volume.gap(), objects.find(VOLUME, "", &volume.name)) {
         (Some(Gap::Unreadable), _) => true,
         (Some(Gap::Elsewhere), Some(object)) => {
-            object.value()["status"]["phase"] == "Bound" && !is_simulated(objects, object)
+            match stead_node::node_of_directory(object).and_then(|name| objects.find(NODE, "", &name)) {
+                Some(node) => node.meta.label("type") != Some("fake"),
+                // A retained volume whose Node is deleted would fail every later backup.
+                None => object.value()["status"]["phase"] == "Bound",
+            }
         }
         _ => false,
     }
-}
-
-fn is_simulated(snapshot: &Snapshot, volume: &Object) -> bool {
-    let node = stead_node::node_of_directory(volume).and_then(|name| snapshot.find(NODE, "", &name));
-    node.is_some_and(|node| node.meta.label("type") == Some("fake"))
 }
 
 /// Each machine lists all volumes, and knows best of its own. One that it does not list has no data yet.
