@@ -84,11 +84,11 @@ pub fn of_archives(data_dir: &Path) -> Vec<Schedule> {
 }
 
 /// Notes the outcome of `stead backup --to`.
-pub fn record(data_dir: &Path, place: &str, trouble: Option<String>) -> Result<()> {
+pub fn record(data_dir: &Path, place: &str, success: Option<Timestamp>, trouble: Option<String>) -> Result<()> {
     let mut all = of_archives(data_dir);
     let name = place.to_owned();
     let before = all.extract_if(.., |one| one.name == name).next().and_then(|one| one.last_success);
-    let last_success = if trouble.is_none() { Some(facts::whole_seconds(Timestamp::now())) } else { before };
+    let last_success = success.map(facts::whole_seconds).or(before);
     all.insert(0, Schedule { namespace: String::new(), name, last_success, trouble, drills: None });
     all.truncate(DIRECTORIES_MAX);
     stead_io::files::write_private(&data_dir.join(FILE), &serde_json::to_vec(&all)?)

@@ -226,6 +226,9 @@ pub fn repository(cluster: &Cluster, repository: &Object, value: &Value) -> Opti
     if status.open_error.is_none() && stead_control::repository::is_suspended(cluster.snapshot, repository) {
         return suspended();
     }
+    if why.starts_with(stead_control::repository::HOOK_FAILURE) {
+        return advice!("may lack data: {why}", "correct the hook; the next scheduled backup runs it again");
+    }
     advice!("does not work: {why}", "check its URL, its Secret and the room in it")
 }
 

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use stead_cli::Command;
 
+use crate::commands::backup::hook_failure::HookFailure;
 use crate::commands::delegated;
 use crate::terminal::out;
 
@@ -97,7 +98,7 @@ fn report(outcome: Result<()>) -> ExitCode {
         Ok(()) => ExitCode::FAILURE,
         Err(error) => {
             complain!("stead: {}", stead_host::error_text(&*error));
-            ExitCode::FAILURE
+            if error.is::<HookFailure>() { exit(HookFailure::EXIT_CODE) } else { ExitCode::FAILURE }
         }
     }
 }

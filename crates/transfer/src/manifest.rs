@@ -33,6 +33,9 @@ pub struct Manifest {
     /// A line for each set whose snapshot hooks have failed. Its volumes are in the backup nevertheless.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hook_failures: Vec<String>,
+    /// A line for each set with a pod that was down, and so ran no hook.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missed_hooks: Vec<String>,
     /// The images of its pods that were loaded from files. The backup has only their names.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub loaded_images: BTreeSet<String>,
@@ -89,6 +92,10 @@ pub enum Gap {
 impl Manifest {
     pub fn new(has_volumes: bool, volumes: Vec<Volume>) -> Manifest {
         Manifest { format: FORMAT, has_volumes, volumes, ..Manifest::default() }
+    }
+
+    pub fn hook_error(&self) -> Option<String> {
+        (!self.hook_failures.is_empty()).then(|| self.hook_failures.join("; "))
     }
 
     pub fn find(&self, name: &str) -> Option<&Volume> {

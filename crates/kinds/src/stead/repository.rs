@@ -158,6 +158,8 @@ pub struct RepositoryStatus {
     pub open_error: Option<String>,
     /// Why the last backup of the cluster has failed.
     pub backup_error: Option<String>,
+    /// The snapshot hooks that have failed in that backup. It has their sets as after a power cut.
+    pub hook_error: Option<String>,
     /// How often the backup of the cluster was tried again since its last success.
     pub retries: Option<u64>,
     /// When a pruning has last succeeded.

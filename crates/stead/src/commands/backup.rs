@@ -1,6 +1,7 @@
 //! `stead backup`: a whole cluster in one archive, which is a data directory for any machine.
 
 pub mod drill;
+pub mod hook_failure;
 pub mod identity;
 pub mod now;
 mod output;
@@ -22,6 +23,7 @@ use stead_client::routes::backup::Prepared;
 use stead_file_tree::archive::Writer;
 use stead_host::workspace::Workspace;
 
+use self::hook_failure::HookFailure;
 use super::delegated;
 use super::restore::arguments;
 use crate::terminal::confirm::Consent;
@@ -127,11 +129,11 @@ fn perform(asked: &Backup) -> Result<()> {
             })
         }
         (.., Some(file)) => {
-            write_archive(&asked.cluster.data_dir, asked.volumes, file)?;
+            let manifest = write_archive(&asked.cluster.data_dir, asked.volumes, file)?;
             if let Some(verb) = VERBS.iter().find(|verb| file == Path::new(verb)) {
                 complain!("stead: the file {verb} has the cluster's keys; did you mean `stead backup --{verb}`?");
             }
-            Ok(())
+            HookFailure::check(&manifest)
         }
         _ => bail!("name a file, or a directory with --to"),
     }
@@ -158,7 +160,8 @@ pub(crate) fn write_archive(data_dir: &Path, has_volumes: bool, file: &Path) -> 
     if !is_stdout && delegated::is_possible(data_dir) {
         let words = ["backup".into(), "-".into(), format!("--volumes={has_volumes}")];
         output::write_file(file, |out: &mut dyn Write| {
-            ensure!(delegated::run(data_dir, &words, out)? == 0, "{} was not written", file.display());
+            let code = delegated::run(data_dir, &words, out)?;
+            ensure!(matches!(code, 0 | HookFailure::EXIT_CODE), "{} was not written", file.display());
             Ok(())
         })?;
         return Ok(Archive::open(file, None, None)?.contents.manifest);
@@ -193,7 +196,7 @@ pub(crate) fn tell_gaps(manifest: &Manifest, paused: Duration) {
         complain!("stead: {volume}");
     }
     tell_images(&manifest.loaded_images);
-    manifest.hook_failures.iter().for_each(|line| complain!("stead: {line}"));
+    manifest.missed_hooks.iter().for_each(|line| complain!("stead: {line}"));
     stead_node::action::long_pause(paused).iter().for_each(|text| complain!("stead: {text}"));
 }
 

@@ -71,7 +71,7 @@ pub fn run(asked: &Checkpoint) -> Result<()> {
     ensure!(!file.exists(), "there is a checkpoint {name}; `stead checkpoint --delete {name}` makes room for another");
     check_one_machine(data_dir)?;
     files::make_dirs(&data_dir.join(DIRECTORY), 0o700)?;
-    super::backup::write_archive(data_dir, true, &file).map(drop)
+    super::backup::hook_failure::HookFailure::check(&super::backup::write_archive(data_dir, true, &file)?)
 }
 
 fn list(data_dir: &Path) -> Result<()> {

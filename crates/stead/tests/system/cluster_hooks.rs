@@ -16,7 +16,7 @@ fn cluster_backups_run_the_hooks_and_always_resume_the_pods() {
     }
     let is_tidy = || cluster.eventually("kubectl get setbackups 2>&1 | grep 'No resources'");
     for target in ["--to local:$PWD/restic", "--volumes all.tar"] {
-        let backup = cluster.sh(&format!("RESTIC_PASSWORD=x stead backup {target} --data-dir data 2>&1"));
+        let backup = cluster.sh(&format!("RESTIC_PASSWORD=x stead backup {target} --data-dir data 2>&1; [ $? = 3 ]"));
         backup.says("statefulset default/bad: before-snapshot failed in pod bad-0");
         assert_eq!(sets::take_log(cluster, "db"), "before after");
         is_tidy();
@@ -78,4 +78,18 @@ fn the_second_hook_runs_after_each_kind_of_restore() {
     crate::images::load(cluster, &crate::images::busybox("box:1"));
     is_unlocked("kubectl", "db-0");
     cluster.eventually("kubectl get pvc data-db-0 -o yaml | grep 'stead.local/resumed: .20'");
+}
+
+#[test]
+fn a_hook_that_fails_in_a_scheduled_backup_is_a_problem() {
+    let cluster = &sets::cluster("scheduled-hooks", 1);
+    let mut set = sets::manifest(cluster, "db", &[("after-snapshot", "test -e /log/mended")]);
+    set["spec"]["replicas"] = json!(1);
+    sets::roll_out(cluster, &set);
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    let patch = json!({"spec": {"clusterBackups": {"schedule": "@every 5s", "keep": 99}}});
+    cluster.kubectl(&format!("patch backuprepository disk --type merge -p '{patch}'")).ok();
+    cluster.eventually("stead status --data-dir data | grep 'problem.*a hook has failed.*after-snapshot'");
+    cluster.stead("status --check").fails();
+    cluster.eventually("touch log/mended && stead status --check --data-dir data");
 }

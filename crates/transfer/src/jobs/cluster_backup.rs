@@ -41,7 +41,7 @@ pub async fn stage_archive(context: &Context, destination: Destination) -> Resul
     let machines = [context.connect("").await?];
     let (moment, failures) = copy_between_hooks(context, &machines, destination).await?;
     let Answer::Staged { volumes, places } = machines[0].order(Order::Stage).await? else { return Err(unexpected()) };
-    Ok(Archive { moment, manifest: Manifest { hook_failures: failures.lines, ..Manifest::new(true, volumes) }, places })
+    Ok(Archive { moment, manifest: failures.manifest(volumes), places })
 }
 
 /// The job of `stead backup --to`, whose backups form one series.
@@ -99,7 +99,7 @@ async fn attempt(
     }
     backup.volumes = members.len() as u64;
     backup.is_incomplete = !missed.is_empty();
-    let manifest = Manifest { hook_failures: failures.lines.clone(), ..Manifest::new(true, volumes) };
+    let manifest = failures.manifest(volumes);
     let record = Record::Cluster { objects: moment.objects.clone(), manifest: manifest.clone() };
     let commit = Task::Commit { backup: Box::new(backup.clone()), members, record: Box::new(record) };
     let objects = context.in_repository(access, commit).await?.count()? as usize;

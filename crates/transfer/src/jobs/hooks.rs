@@ -1,7 +1,7 @@
 //! Keeps all StatefulSets between their snapshot hooks while a backup of the cluster copies the volumes.
 //!
 //! Each set gets a SetBackup that only runs its hooks, so the controller resumes the pods whatever becomes of this job.
-//! No set can fail the backup, or delay it for longer than twice `HOOK_TIMEOUT`.
+//! No set can prevent the backup, or delay it for longer than twice `HOOK_TIMEOUT`.
 
 use stead_api::{Key, Verb};
 use stead_control::facts::backup::{HOOKS_ONLY, RELEASED};
@@ -15,6 +15,7 @@ use stead_store::Snapshot;
 
 use crate::context::Context;
 use crate::limits::HOOK_TIMEOUT;
+use crate::manifest::{Manifest, Volume};
 use crate::subject::{patch, request};
 
 pub struct Hooks<'a> {
@@ -26,17 +27,28 @@ struct HeldSet {
     set: Key,
     backup: Key,
     failure: Option<String>,
+    missed_hook: Option<String>,
 }
 
 #[derive(Default)]
 pub struct Failures {
     /// One for each set in which one of the two hooks has failed.
-    pub lines: Vec<String>,
+    lines: Vec<String>,
+    /// One for each set with a pod that was down.
+    missed_hooks: Vec<String>,
     /// The sets whose volumes may lack what the first hook would have written.
     unprepared: Vec<Key>,
 }
 
 impl Failures {
+    pub fn manifest(&self, volumes: Vec<Volume>) -> Manifest {
+        Manifest {
+            hook_failures: self.lines.clone(),
+            missed_hooks: self.missed_hooks.clone(),
+            ..Manifest::new(true, volumes)
+        }
+    }
+
     pub fn has_unprepared(&self, objects: &Snapshot, claim: &Key) -> bool {
         let sets = self.unprepared.iter().filter(|set| set.namespace == claim.namespace);
         sets.filter_map(|set| objects.get(set)).any(|set| uses_claim(&set.value(), &claim.name))
@@ -72,7 +84,12 @@ impl<'a> Hooks<'a> {
             let metadata = json!({"name": name, "annotations": {HOOKS_ONLY: now.to_string()}});
             let body = BackupSpec::of_set(&set.name).object(metadata);
             let creation = request(Verb::Create, &Key::new(SET_BACKUP, &set.namespace, ""), "", body);
-            hooks.sets.push(HeldSet { backup: Key::new(SET_BACKUP, &set.namespace, &name), set, failure: None });
+            hooks.sets.push(HeldSet {
+                backup: Key::new(SET_BACKUP, &set.namespace, &name),
+                set,
+                failure: None,
+                missed_hook: None,
+            });
             if let Err(failure) = context.write(creation).await {
                 hooks.sets[number].failure = Some(format!("its hooks were not run: {failure}"));
             }
@@ -98,10 +115,10 @@ impl<'a> Hooks<'a> {
             }
         }
         self.wait(&[Phase::Resumed], "after-snapshot").await;
-        for HeldSet { set, failure, .. } in &self.sets {
-            if let Some(why) = failure {
-                failures.lines.push(format!("statefulset {}/{}: {why}", set.namespace, set.name));
-            }
+        for HeldSet { set, failure, missed_hook, .. } in &self.sets {
+            let line = |why: &String| format!("statefulset {}/{}: {why}", set.namespace, set.name);
+            failures.lines.extend(failure.iter().map(line));
+            failures.missed_hooks.extend(missed_hook.iter().map(line));
         }
         failures
     }
@@ -112,7 +129,10 @@ impl<'a> Hooks<'a> {
         context.wait_for(HOOK_TIMEOUT, || self.sets.iter().all(is_there)).await;
         for held in self.sets.iter_mut().filter(|held| held.failure.is_none()) {
             held.failure = match held.status_in(context, phases) {
-                Some(status) => status.message,
+                Some(status) => {
+                    held.missed_hook = status.missed_hooks.first().cloned();
+                    status.message.filter(|text| !status.missed_hooks.contains(text))
+                }
                 None => Some(format!("{hook} had not ended after {} s", HOOK_TIMEOUT.as_secs())),
             };
         }

@@ -101,6 +101,7 @@ async fn back_up(subject: &Subject<'_>, repository: BackupRepository, access: &A
         retries,
         last_schedule_time: begin,
         backup_error: message_of(&outcome),
+        hook_error: made.as_ref().ok().and_then(|made| made.manifest.hook_error()),
         progress: None
     });
     if let (Ok(()), Ok(made)) = (&outcome, &made) {

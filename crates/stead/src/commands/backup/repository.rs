@@ -141,7 +141,12 @@ pub fn write(asked: &Flags, url: &str) -> Result<()> {
     if let Some(why) = &made.prune_error {
         complain!("stead: the backup is written, but the pruning has failed: {why}");
     }
-    Ok(made.require_complete()?)
+    let hooks = super::HookFailure::check(&made.manifest);
+    if let Err(gaps) = made.require_complete() {
+        hooks.unwrap_or_else(|why| complain!("stead: {why}"));
+        return Err(gaps.into());
+    }
+    hooks
 }
 
 pub fn list(asked: &Flags, url: Option<&str>) -> Result<()> {

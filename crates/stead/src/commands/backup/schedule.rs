@@ -16,6 +16,7 @@ use stead_backup_format::manifest::Manifest;
 use stead_backup_format::schedules;
 use stead_cli::flags::Backup;
 
+use super::hook_failure::HookFailure;
 use crate::complain;
 
 const BEGIN: &str = "stead-";
@@ -25,7 +26,10 @@ const END: &str = ".tar.gz";
 /// When the first backup cannot be written. Later failures are printed, and the next one is tried in time.
 pub fn repeat(asked: &Backup, place: &str, write: impl Fn() -> Result<()>) -> Result<()> {
     let mut begin = Instant::now();
-    record(asked, place, write())?;
+    match record(asked, place, write()) {
+        Err(error) if error.is::<HookFailure>() && asked.every.is_some() => complain!("stead: {error}"),
+        outcome => outcome?,
+    }
     while let Some(every) = asked.every {
         begin += every;
         sleep(begin.saturating_duration_since(Instant::now()));
@@ -38,8 +42,10 @@ pub fn repeat(asked: &Backup, place: &str, write: impl Fn() -> Result<()>) -> Re
 
 fn record(asked: &Backup, place: &str, outcome: Result<()>) -> Result<()> {
     let trouble = outcome.as_ref().err().map(|error| stead_host::error_text(&**error));
+    let is_written = outcome.as_ref().err().is_none_or(|error| error.is::<HookFailure>());
+    let success = is_written.then(Timestamp::now);
     if crate::commands::lifecycle::has_cluster(&asked.cluster.data_dir)
-        && let Err(error) = schedules::record(&asked.cluster.data_dir, place, trouble)
+        && let Err(error) = schedules::record(&asked.cluster.data_dir, place, success, trouble)
     {
         complain!("stead: `stead status` will not show this backup: {:#}", stead_client::rights::advise(error));
     }
@@ -52,7 +58,7 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
     remove(&names(directory, &format!("{END}.partial"))?, directory);
     let name = format!("{BEGIN}{}{END}", Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
     let newest = super::write_archive(&asked.cluster.data_dir, asked.volumes, &directory.join(&name))?;
-    let Some(keep) = asked.keep else { return Ok(()) };
+    let Some(keep) = asked.keep else { return HookFailure::check(&newest) };
     let mut covered: BTreeSet<String> = with_files(&newest).collect();
     let mut has_volumes = newest.has_volumes;
     // The clock may have been set back, so the new archive need not have the last name.
@@ -69,7 +75,7 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
             None => remove(&[older], directory),
         }
     }
-    Ok(())
+    HookFailure::check(&newest)
 }
 
 fn with_files(manifest: &Manifest) -> impl Iterator<Item = String> {

@@ -45,7 +45,8 @@ pub fn reconcile(view: &View, backup: &Object, state: SetBackup) -> Plan {
         (true, false) if !backup.meta.is_deleting() => plan.update(SET_BACKUP, finalizers::with(backup, RESUME)),
         (true, _) => {
             let set_key = Key::new(STATEFUL_SET, &backup.key.namespace, &spec.stateful_set);
-            let mut message = status.message.clone();
+            // The note on a pod that was down must not hide a later failure.
+            let mut message = status.message.clone().filter(|text| !status.missed_hooks.contains(text));
             let outcome = match view.at(&set_key).map(|set| Set::of(*view, set)) {
                 None => Ok(Phase::Resumed),
                 Some(_) if !is_wanted && phase != Phase::Resuming => Ok(Phase::Resuming),

@@ -19,6 +19,7 @@ use crate::facts::names::{NAMESPACE, REPOSITORY, SET_BACKUP};
 use crate::facts::{self, cluster};
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
 
+pub const HOOK_FAILURE: &str = "a hook has failed in the last backup";
 const CHECK_DEFAULT: &str = "0 5 * * 0";
 const OPEN_EVERY_SECONDS: i64 = 3600;
 const OPEN_AGAIN_SECONDS: i64 = 15;
@@ -118,6 +119,7 @@ pub fn errors(snapshot: &Snapshot, repository: &Object) -> Option<String> {
     let all = [
         (status.check_error, "the last check has failed"),
         (status.backup_error, "the last backup has failed"),
+        (status.hook_error.filter(|_| spec.cluster_backups.is_some()), HOOK_FAILURE),
         (status.check_failure, "the last check was interrupted, and will be repeated"),
         (status.prune_error.filter(|_| spec.access != Mode::ReadOnly), "the last pruning has failed"),
     ];
