@@ -199,3 +199,13 @@ fn no_empty_cluster_takes_the_place_of_a_disk_that_is_not_mounted() {
     with_disk(&format!("rm -rf mnt/data && {up_and_down} && stead delete --data-dir mnt/data")).ok();
     cluster.sh(&format!("{up_and_down} && stead delete --data-dir mnt/data")).ok();
 }
+
+#[test]
+fn a_missing_disk_for_all_of_var_lib_is_noticed() {
+    let cluster = Cluster::new("unmounted-var");
+    let script = "set -e; mkdir etc var var/lib disk; mount --bind etc /etc; mount --bind var /var
+        up() { stead up --no-node --api-port 0 --data-dir /var/lib/data && stead down --data-dir /var/lib/data; }
+        mount --bind disk /var/lib; up; umount --lazy /var/lib; up";
+    let refusal = cluster.feed("unshare --mount sh", script).fails();
+    assert!(refusal.contains("is on a disk that is not mounted at /var/lib;"), "{refusal}");
+}

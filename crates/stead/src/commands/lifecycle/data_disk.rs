@@ -50,16 +50,18 @@ fn is_mounted(path: &Path) -> bool {
         .is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
 }
 
-fn directory() -> Option<PathBuf> {
+/// The places for records. The second is for a data disk that also has the first, as one for all of `/var`.
+fn directories() -> Vec<PathBuf> {
     if stead_io::user::is_root() {
-        return Some(neighbours::directory().join("data-disks"));
+        return vec![neighbours::directory().join("data-disks"), "/etc/stead-data-disks".into()];
     }
-    Some(std::env::home_dir()?.join(".local/state/stead-data-disks"))
+    let Some(home) = std::env::home_dir() else { return Vec::new() };
+    vec![home.join(".local/state/stead-data-disks"), home.join(".stead-data-disks")]
 }
 
 /// Each record with its file.
 fn records() -> Vec<(PathBuf, Place)> {
-    let Some(Ok(entries)) = directory().map(fs::read_dir) else { return Vec::new() };
+    let entries = directories().into_iter().flat_map(fs::read_dir).flatten();
     let read = |file: &Path| serde_json::from_slice(&fs::read(file).ok()?).ok();
     entries.flatten().filter_map(|entry| Some((entry.path(), read(&entry.path())?))).collect()
 }
@@ -85,7 +87,7 @@ pub fn note(data_dir: &Path) -> Result<()> {
     if stead_io::user::is_sandbox(data_dir) {
         return Ok(());
     }
-    let Some((now, directory)) = Place::of(data_dir).zip(directory()) else { return Ok(()) };
+    let Some(now) = Place::of(data_dir) else { return Ok(()) };
     let mut is_recorded = false;
     for (file, known) in records() {
         let age = file.metadata().and_then(|found| found.modified()).ok().and_then(|time| time.elapsed().ok());
@@ -95,10 +97,13 @@ pub fn note(data_dir: &Path) -> Result<()> {
             let _ = fs::remove_file(file);
         }
     }
-    // A record on the same disk would be missing together with it.
-    if is_recorded || directory.starts_with(&now.mount_point) {
+    if is_recorded {
         return Ok(());
     }
+    // A record on the same disk would be missing together with it.
+    let is_elsewhere =
+        |directory: &PathBuf| Place::of(directory).is_some_and(|own| !own.resolved.starts_with(&now.mount_point));
+    let Some(directory) = directories().into_iter().find(is_elsewhere) else { return Ok(()) };
     make_dirs(&directory, 0o700)?;
     write_private(&directory.join(format!("{:016x}.json", stead_io::random::number()?)), &serde_json::to_vec(&now)?)
 }
