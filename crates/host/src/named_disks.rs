@@ -5,10 +5,11 @@
 //!
 //! Guarantees: the copy of a data directory neither uses nor deletes the disks of its original. A disk that was
 //! replaced is not used again by accident, because `DATA/disk.NAME.id` has the id of its successor. Nor is a copy
-//! of its files, because no tool can copy the time at which a directory was created.
+//! of its files, because no tool can copy the time at which a directory was created, nor an old image (`stamp.rs`).
 
 pub mod arrivals;
 pub mod inheritance;
+pub mod stamp;
 mod succession;
 mod users;
 
@@ -80,10 +81,12 @@ pub fn all(data_dir: &Path) -> Vec<NamedDisk> {
     found
 }
 
-/// Whether an entry of a data directory is the link or the id of a disk.
+/// Whether an entry of a data directory is the link, the id or the stamp of a disk.
 pub fn is_own_file(path: &Path) -> bool {
     let is_link = path.is_symlink() && NamedDisk::at(path).is_some();
-    is_link || NamedDisk::at(&path.with_extension("")).is_some_and(|disk| disk.id_file() == path)
+    is_link
+        || NamedDisk::at(&path.with_extension(""))
+            .is_some_and(|disk| disk.id_file() == path || disk.stamp_file() == path)
 }
 
 pub fn usable(data_dir: &Path) -> Vec<NamedDisk> {
@@ -185,7 +188,10 @@ impl NamedDisk {
             Some(known) if known.was_copied_to(directory) => {
                 format!("{shown} has a copy of disk {name}, whose data may be old; mount the original")
             }
-            Some(known) => return Ok(known),
+            Some(known) => match self.as_old_image(directory, &known) {
+                Some(image) => format!("{shown} {image}; mount the current one"),
+                None => return Ok(known),
+            },
             None => format!("disk {name} is not mounted at {shown}; mount it"),
         };
         Err(Error::other(format!("{why}, or if that is gone for good, run `stead disk remove {name}`")))
@@ -354,6 +360,7 @@ impl NamedDisk {
         fs::remove_file(self.link())?;
         if workspace::node_names(&self.data_dir).is_empty() {
             record::remove_file(&self.id_file())?;
+            record::remove_file(&self.stamp_file())?;
         }
         Ok(())
     }
@@ -364,6 +371,7 @@ impl NamedDisk {
         if record::names_in(&root)?.is_empty() {
             arrivals::forget_all(&root)?;
             fs::remove_file(root.join(RECORD))?;
+            record::remove_file(&root.join(stamp::FILE))?;
             let _ = fs::remove_dir(root);
         }
         Ok(())

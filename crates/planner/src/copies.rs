@@ -8,9 +8,14 @@
 mod tests;
 
 use std::cmp::Ordering;
+use std::time::Duration;
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use stead_kinds::persistentvolume::identity::{Identity, State};
+
+/// How often a running machine stamps its named disks.
+pub const STAMP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Where a copy stands in the history of its volume, seen from a reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,8 +129,24 @@ pub fn judge_arrival(arrival: Arrival, copy: &Identity, recorded: Option<&Identi
     }
 }
 
+/// A volume on a named disk that has outlived its machine.
+pub struct Survivor {
+    pub identity: Identity,
+    pub arrival: Option<Arrival>,
+    /// The time of the disk's last stamp.
+    pub last_use: Option<Timestamp>,
+}
+
+/// The same volume in a backup.
+pub struct SavedCopy {
+    pub identity: Identity,
+    pub time: Option<Timestamp>,
+}
+
 /// The mark with which a restore leaves a copy on its disk. With `None` it sets the copy aside and uses its backup.
-pub fn judge_survivor(arrival: Option<Arrival>, copy: &Identity, saved: &Identity) -> Option<Arrival> {
+pub fn judge_survivor(survivor: &Survivor, saved: &SavedCopy) -> Option<Arrival> {
+    let copy = &survivor.identity;
+    let arrival = survivor.arrival;
     if arrival == Some(Arrival::Chosen) {
         return arrival;
     }
@@ -133,7 +154,10 @@ pub fn judge_survivor(arrival: Option<Arrival>, copy: &Identity, saved: &Identit
     if copy.state == State::Restored {
         return None;
     }
-    match judge_arrival(Arrival::Unchecked, copy, Some(saved)) {
+    // An old image has the identity of its original. Clocks can be wrong, so this only makes Stead ask.
+    let idle = survivor.last_use.zip(saved.time).and_then(|(used, saved)| saved.duration_since(used).try_into().ok());
+    match judge_arrival(Arrival::Unchecked, copy, Some(&saved.identity)) {
+        Verdict::Use if idle > Some(2 * STAMP_INTERVAL) => Some(Arrival::Contested),
         Verdict::Use => Some(Arrival::Unchecked),
         Verdict::Wait => Some(Arrival::Contested),
         Verdict::SetAside => None,

@@ -1,6 +1,7 @@
 //! The parts of a node in this process, and how what a dead process has left is removed. `nodes.rs` starts them.
 
 pub mod agent_thread;
+pub(crate) mod disk_stamps;
 pub(crate) mod events;
 pub mod fake;
 mod health_checks;

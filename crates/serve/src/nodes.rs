@@ -27,6 +27,7 @@ use crate::down::Containers;
 use crate::http::listen;
 use crate::mailbox::Mailbox;
 use crate::node::agent_thread::{AgentThread, News};
+use crate::node::disk_stamps::DiskStamps;
 use crate::node::kubelet_api::Activity;
 use crate::node::{agent_thread, events, host_config, image_store, node_dir, node_numbers, open_network, ranges};
 
@@ -40,7 +41,9 @@ struct Node {
     listener: Option<std::net::TcpListener>,
 }
 
+#[derive(Default)]
 pub struct Nodes {
+    disk_stamps: Option<DiskStamps>,
     replicas: Option<crate::volumes::ReplicaThread>,
     routes: Option<crate::machines::routes::Routes>,
     nodes: Vec<Node>,
@@ -57,7 +60,7 @@ impl Nodes {
         runtime: &Handle,
         ends: Option<Containers>,
     ) -> Result<Nodes> {
-        let mut nodes = Nodes { nodes: Vec::new(), network: None, services: None, routes: None, replicas: None };
+        let mut nodes = Nodes::default();
         stead_backup_format::staging::remove_leftovers(data_dir);
         crate::machines::admission::check_own_nodes(server, config)?;
         if config.is_machine() {
@@ -65,6 +68,7 @@ impl Nodes {
         }
         let retired: Vec<u32> = node_numbers(data_dir).into_iter().filter(|n| *n >= config.nodes).collect();
         if config.nodes > 0 {
+            nodes.disk_stamps = Some(DiskStamps::start(data_dir)?);
             let network = Arc::new(open_network(config, ranges(config, &retired))?);
             // Before the nodes: no pod starts without its rules.
             nodes.services = match crate::node::services::start(server, config, &network, runtime) {
@@ -160,7 +164,9 @@ impl Nodes {
         // In parallel, because pods may need others on another node to stop.
         self.nodes.iter().for_each(|node| node.thread.shut_down(within));
         self.nodes.iter_mut().for_each(|node| node.thread.join());
-        (self.routes, self.replicas) = (None, None);
+        self.routes = None;
+        self.replicas = None;
+        self.disk_stamps = None;
         if let Some(services) = self.services.take() {
             services.withdraw();
         }

@@ -1,15 +1,16 @@
 //! NoOldCopy: the real rules of nodes and restores for one volume on named disks.
 //!
 //! An administrator copies disks, swaps them, resets the cluster and restores backups, and the node dies between any
-//! two steps. The machine never remembers its disks, so only identities protect the pod. Writes are numbered across all
-//! disks, and the checks go by those numbers alone.
+//! two steps. The machine never remembers its disks, so only identities and stamps protect the pod. Writes are numbered
+//! across all disks, and the checks go by those numbers alone.
 
 use std::collections::BTreeMap;
 use std::io::{Error, Result};
 
+use jiff::Timestamp;
 use stead_kinds::persistentvolume::identity::{Identity, State};
 use stead_node::volume_store::{Expected, FakeVolumes, Opening, VolumeStore};
-use stead_planner::copies::{Arrival, judge_survivor};
+use stead_planner::copies::{Arrival, SavedCopy, Survivor, judge_survivor};
 
 use crate::rng::Rng;
 
@@ -25,6 +26,8 @@ pub enum Sabotage {
     KeepToken,
     /// A restore always prefers its backup to the disk.
     PreferBackup,
+    /// A restore does not look at the stamp of the disk.
+    IgnoreStamps,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -75,6 +78,11 @@ pub fn run(seed: u64, sabotage: Option<Sabotage>) -> std::result::Result<Outcome
 
 fn require(holds: bool, violation: &str) -> Result<()> {
     if holds { Ok(()) } else { Err(Error::other(violation)) }
+}
+
+/// The pod writes once an hour.
+fn time_of(data: &[u64]) -> Option<Timestamp> {
+    Timestamp::from_second(*data.last()? as i64 * 3600).ok()
 }
 
 impl World {
@@ -146,8 +154,19 @@ impl World {
     fn restore_cluster(&mut self) -> Result<()> {
         self.swap_disk();
         let saved = self.restore_objects();
-        let copy = self.disk.identity(NAME)?.unwrap_or_default();
-        if let Some(arrival) = judge_survivor(self.disk.arrival(NAME)?, &copy, &saved)
+        // The disk may be an image from before its last write.
+        if let Some(data) = self.disk.directories.get_mut(NAME).filter(|data| data.len() > 1)
+            && self.rng.percent(20)
+        {
+            data.pop();
+        }
+        let survivor = Survivor {
+            identity: self.disk.identity(NAME)?.unwrap_or_default(),
+            arrival: self.disk.arrival(NAME)?,
+            last_use: time_of(&self.disk.directories[NAME]),
+        };
+        let time = if self.sabotage == Some(Sabotage::IgnoreStamps) { None } else { time_of(&self.known.data) };
+        if let Some(arrival) = judge_survivor(&survivor, &SavedCopy { identity: saved.clone(), time })
             && self.sabotage != Some(Sabotage::PreferBackup)
         {
             self.disk.arrivals.insert(NAME.into(), arrival);
@@ -221,6 +240,7 @@ mod tests {
             (Sabotage::TrustGenerations, "NoOldCopy"),
             (Sabotage::KeepToken, "NoOldCopy"),
             (Sabotage::PreferBackup, "Intact"),
+            (Sabotage::IgnoreStamps, "NoOldCopy"),
         ] {
             assert!((0..40).any(|seed| run(seed, Some(sabotage)).is_err_and(|why| why.contains(rule))), "{sabotage:?}");
         }

@@ -11,7 +11,7 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use stead_file_tree::copy;
 use stead_kinds::persistentvolume::disks::disk_of;
 use stead_kinds::persistentvolume::identity::{self, Identity, State};
-use stead_planner::copies::judge_survivor;
+use stead_planner::copies::{SavedCopy, Survivor, judge_survivor};
 
 use super::{NamedDisk, arrivals};
 use crate::{record, workspace};
@@ -44,7 +44,7 @@ pub enum Remains {
 
 /// For a restore: gives a node the volume if its disk still has it, unless that copy is behind the backup.
 /// Snapshots and orphans have no saved identity, and never change.
-pub fn recover(data_dir: &Path, heir: &str, name: &str, saved: Option<&Identity>) -> Result<Remains> {
+pub fn recover(data_dir: &Path, heir: &str, name: &str, saved: Option<&SavedCopy>) -> Result<Remains> {
     let Some(disk) = disk_of(name) else { return Ok(Remains::Nothing) };
     let disk = NamedDisk::new(data_dir, disk)?;
     disk.require()?;
@@ -53,8 +53,7 @@ pub fn recover(data_dir: &Path, heir: &str, name: &str, saved: Option<&Identity>
     let mut remains = Remains::Nothing;
     for node in holders {
         if let Some(saved) = saved {
-            let copy = disk.identity_of_copy(&node, name);
-            let Some(arrival) = judge_survivor(arrivals::of(data_dir, name)?, &copy, saved) else {
+            let Some(arrival) = judge_survivor(&disk.survivor(&node, name)?, saved) else {
                 disk.set_aside(name, &node, heir)?;
                 remains = Remains::SetAside;
                 continue;
@@ -69,22 +68,25 @@ pub fn recover(data_dir: &Path, heir: &str, name: &str, saved: Option<&Identity>
     arrivals::forget(data_dir, name)?;
     // The restored directory must not get the identity of other data.
     match saved {
-        Some(saved) => disk.write_identity(heir, name, &Identity { state: State::Restored, ..saved.clone() })?,
+        Some(saved) => {
+            disk.write_identity(heir, name, &Identity { state: State::Restored, ..saved.identity.clone() })?
+        }
         None => crate::forget_identity(&disk.volumes_of(heir), name)?,
     }
     Ok(remains)
 }
 
 /// Whether [`recover`] would leave the volume as it is on its disk.
-pub fn survives(data_dir: &Path, name: &str, saved: &Identity) -> Result<bool> {
+pub fn survives(data_dir: &Path, name: &str, saved: &SavedCopy) -> Result<bool> {
     let Some(disk) = disk_of(name) else { return Ok(false) };
     let disk = NamedDisk::new(data_dir, disk)?;
     disk.require()?;
-    let arrival = arrivals::of(data_dir, name)?;
-    Ok(disk
-        .holders_of(name)?
-        .iter()
-        .any(|node| judge_survivor(arrival, &disk.identity_of_copy(node, name), saved).is_some()))
+    for node in disk.holders_of(name)? {
+        if judge_survivor(&disk.survivor(&node, name)?, saved).is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Makes orphans of the copies of a volume, because another volume of its pod has to come from the backup.
@@ -127,8 +129,12 @@ impl NamedDisk {
         Ok(nodes)
     }
 
-    fn identity_of_copy(&self, node: &str, name: &str) -> Identity {
-        self.read_identity(node, name).filter(|copy| copy.state != State::Gone).unwrap_or_default()
+    fn survivor(&self, node: &str, name: &str) -> Result<Survivor> {
+        Ok(Survivor {
+            identity: self.read_identity(node, name).filter(|copy| copy.state != State::Gone).unwrap_or_default(),
+            arrival: arrivals::of(&self.data_dir, name)?,
+            last_use: self.last_use(),
+        })
     }
 
     fn identity_of(&self, node: &str, name: &str) -> PathBuf {
@@ -209,6 +215,7 @@ mod tests {
         let disk = super::super::tests::disk_with_volume(&scratch);
         let saved = Identity { token: "saved".into(), generation: 1, ..Identity::default() };
         let later = serde_json::to_string(&Identity { token: "other".into(), generation: 5, ..saved.clone() }).unwrap();
+        let saved = SavedCopy { identity: saved, time: None };
         for text in ["damaged", &later] {
             for name in [NAME, identity::DIRECTORY] {
                 fs::create_dir_all(disk.volumes_of("a").join(name)).unwrap();
@@ -235,7 +242,7 @@ mod tests {
         };
         let remains = |generation| {
             let saved = Identity { generation, token: "a".into(), ..Identity::default() };
-            recover(&disk.data_dir, "a", NAME, Some(&saved)).unwrap()
+            recover(&disk.data_dir, "a", NAME, Some(&SavedCopy { identity: saved, time: None })).unwrap()
         };
         leave("b", State::Restored);
         assert_eq!(remains(0), Remains::SetAside);

@@ -48,6 +48,10 @@ impl NamedDisk {
                 require_current(&original, &root)?;
             } else if !volumes.is_empty() && copied.is_some() {
                 return Err(refusal(directory, &format!("is a copy of disk {name}, which is not there to compare")));
+            } else if !volumes.is_empty()
+                && let Some(image) = known.and_then(|known| self.as_old_image(directory, known))
+            {
+                return Err(refusal(directory, &image));
             }
         }
         if copied.is_some() {

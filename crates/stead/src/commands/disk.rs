@@ -72,7 +72,8 @@ fn add(data_dir: &Path, name: &str, directory: &Path, size: Option<&str>, choice
         } else {
             "claims on this machine use those that are not outdated, and `stead volume list` shows them"
         };
-        complain!("stead: it has volumes already, which this machine takes over; {next}");
+        let age = disk.last_use().map(|time| format!(" (last in use at {time:.0})")).unwrap_or_default();
+        complain!("stead: it has volumes already{age}, which this machine takes over; {next}");
     } else if is_successor {
         complain!(
             "stead: it is empty, and `stead recover` restores lost volumes onto it; to copy the earlier disk, remove this \

@@ -46,8 +46,8 @@ use stead_host::{named_disks, workspace, xfs_disk};
 use stead_io::files;
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory;
-use stead_kinds::persistentvolume::identity::Identity;
 use stead_planner::claims::{claims_in, key_of};
+use stead_planner::copies::SavedCopy;
 use stead_planner::target::Target;
 use stead_serve::recovery::timeline::NEXT_TIMELINE;
 use stead_store_disk::exported;
@@ -189,15 +189,16 @@ struct Unpacked<'a> {
     moves: Vec<(PathBuf, PathBuf)>,
     changes: Changes,
     /// The identity of each volume in the backup.
-    identities: BTreeMap<String, Identity>,
+    identities: BTreeMap<String, SavedCopy>,
     /// The pod of each volume whose data the backup has.
     groups: BTreeMap<String, String>,
 }
 
 impl Unpacked<'_> {
-    fn note_identities(&mut self, backup: &Contents) {
+    fn note_identities(&mut self, backup: &Contents, time_of: impl Fn(&str) -> Option<jiff::Timestamp>) {
         for (key, volume) in backup.objects.iter().filter(|(key, _)| key.kind == stead_control::names::VOLUME) {
-            self.identities.insert(key.name.to_string(), objects::saved_identity(volume));
+            let saved = SavedCopy { identity: objects::saved_identity(volume), time: time_of(&key.name) };
+            self.identities.insert(key.name.to_string(), saved);
         }
         for (name, claim) in claims_in(&backup.objects) {
             let volume = claims::volume_key(&backup.objects[&key_of(&name)]).name.to_string();
@@ -324,13 +325,14 @@ fn unpack(
         guard(&record)?;
         objects::replace(&record.join(exported::FILE), &assembly.contents.objects)?;
         unpacked.changes.predecessor = Some(catalog.cluster.clone()).filter(|cluster| !cluster.id.is_empty());
-        unpacked.note_identities(&assembly.contents);
+        let time_of = |volume: &str| Some(assembly.origins.get(volume).unwrap_or(&base).point.time);
+        unpacked.note_identities(&assembly.contents, time_of);
         (unpacked.fetch(&assembly, asked.machines_lost)?, Ok(()), assembly.contents)
     } else {
         fs::create_dir(&record)?;
         let mut archive = Archive::open(&asked.file, Some(ALL_NAMESPACES), Some(&record))?;
         let mut statics = StaticVolumes::of(&archive.contents.manifest, crate::terminal::out::complaint);
-        unpacked.note_identities(&archive.contents);
+        unpacked.note_identities(&archive.contents, |_| archive.contents.manifest.time);
         archive.read_volumes(|member| match manifest::node_of(member) {
             Some(_) if name_of(member) == "lost+found" => Ok(None),
             Some(node) => unpacked.place(node, name_of(member)),

@@ -202,6 +202,22 @@ fn a_copy_takes_the_place_of_a_disk_only_on_purpose() {
     cluster.stead("restore all.tar 2>&1").says("may be outdated");
 }
 
+#[test]
+fn no_pod_starts_on_an_old_image_of_its_disk() {
+    let cluster = &sets::cluster("disk-image", 1);
+    let _mounted = Mounted(cluster);
+    cluster.sh("mkdir mnt-data && truncate -s 3G image && mkfs.ext4 -q image && mount image mnt-data").ok();
+    cluster.stead("disk add ssd mnt-data").ok();
+    sets::roll_out(cluster, &database_with_one_claim(cluster));
+    cluster.sh("fsfreeze --freeze mnt-data; cp image old; fsfreeze --unfreeze mnt-data").ok();
+    cluster.sh("kubectl exec db-0 -- touch /data/late && stead down --data-dir data").ok();
+    cluster.sh("mount old mnt-data && stead up --data-dir data").ok();
+    cluster.eventually("stead status --data-dir data | grep 'has an old image of disk ssd'");
+    cluster.kubectl("exec db-0 -- true").fails();
+    cluster.sh("umount --lazy mnt-data").ok();
+    cluster.eventually("kubectl exec db-0 -- test -e /data/late");
+}
+
 /// Leaves an old copy of the volume in `mnt-data`, a newer one in `all.tar`, and the running cluster without its disk.
 fn lose_second_disk(cluster: &Cluster) -> String {
     add_disk(cluster, "data", "3G");
