@@ -45,6 +45,7 @@ const SERVE_ORDER: &[&str] = &[
     "volumes",
     "node",
     "fills",
+    "sightings",
     "proxies",
     "outbound",
     "remote_effects",

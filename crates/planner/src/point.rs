@@ -79,8 +79,10 @@ pub enum Place {
     /// An archive or a repository that may be on the volume's own disk.
     #[default]
     Unknown,
-    /// A repository that only a command has named. Nobody looks whether it still has the backup.
+    /// A repository that only a command has named, or that does not answer. It may have lost the backup.
     Unwatched,
+    /// A bucket in the network of the cluster's machines.
+    NearbyBucket,
     Bucket,
 }
 
@@ -102,7 +104,10 @@ pub enum Fate {
 impl Place {
     pub fn fate(self, loss: Loss) -> Fate {
         match (self, loss) {
-            (Place::Bucket, _) | (Place::Disk | Place::Unknown, Loss::Namespace) => Fate::Survives,
+            (Place::NearbyBucket, Loss::Site) => Fate::MaySurvive,
+            (Place::Bucket | Place::NearbyBucket, _) | (Place::Disk | Place::Unknown, Loss::Namespace) => {
+                Fate::Survives
+            }
             (Place::Unknown | Place::Unwatched, _) | (Place::Namespace, Loss::Namespace) => Fate::MaySurvive,
             (Place::Namespace | Place::Disk, _) => Fate::Lost,
         }

@@ -1,13 +1,12 @@
-//! Finds the buckets that share the fate of this cluster or of one of its machines.
-//!
-//! It goes by the objects and resolves no name, so it misses a DNS alias of one of the machines.
+//! Says where each repository is: which buckets share the fate of this cluster, of one of its machines or of the site.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use stead_api::Object;
 use stead_control::facts::list;
 use stead_control::names::{NODE, POD, REPOSITORY, SERVICE};
+use stead_kinds::machine::ENDPOINT;
 use stead_kinds::stead::repository::BackupRepository;
 use stead_planner::point::Place;
 use stead_store::Snapshot;
@@ -17,28 +16,66 @@ use stead_transfer::repository::access::Location;
 /// The BackupRepositories that open, by their names.
 pub type Places<'a> = BTreeMap<&'a str, Place>;
 
-/// A bucket that is reached through this cluster may be a tunnel, and may be on the volume's own disk.
-pub fn places(objects: &Snapshot) -> Places<'_> {
+/// What the server has just seen of each BackupRepository, by its name.
+pub type Sightings = BTreeMap<String, Sighting>;
+
+#[derive(Clone, Default)]
+pub struct Sighting {
+    /// Whether its backups could not be listed in time.
+    pub is_silent: bool,
+    /// The addresses of its bucket's host.
+    pub addresses: Vec<IpAddr>,
+    /// Whether the server's machine has one of them.
+    pub is_on_server: bool,
+}
+
+pub fn places<'a>(objects: &'a Snapshot, sightings: &Sightings) -> Places<'a> {
     let mut places = Places::new();
     for object in objects.list(REPOSITORY, "") {
         if let Ok(BackupRepository { spec, status }) = BackupRepository::of(object)
             && status.open_error.is_none()
         {
-            let is_elsewhere = spec.url.starts_with("s3:") && !is_within_cluster(objects, object);
-            places.insert(&object.key.name, if is_elsewhere { Place::Bucket } else { Place::Unknown });
+            let seen = sightings.get(&*object.key.name).cloned().unwrap_or_default();
+            let mut hosts = Vec::from_iter(bucket_host(objects, object));
+            hosts.extend(seen.addresses.iter().map(IpAddr::to_string));
+            // A bucket that is reached through this cluster may be a tunnel, and may be on the volume's own disk.
+            let is_here = seen.is_on_server || hosts.iter().any(|host| is_within_cluster(objects, host));
+            let place = if seen.is_silent {
+                Place::Unwatched
+            } else if is_here || !spec.url.starts_with("s3:") {
+                Place::Unknown
+            } else if hosts.iter().any(|host| is_beside_a_node(objects, host)) {
+                Place::NearbyBucket
+            } else {
+                Place::Bucket
+            };
+            places.insert(&object.key.name, place);
         }
     }
     places
 }
 
-fn is_within_cluster(objects: &Snapshot, repository: &Object) -> bool {
-    let Ok(Location::Bucket(bucket)) = access_to(objects, repository).map(|access| access.location) else {
-        return false;
-    };
-    let host = host_of(&bucket.endpoint);
-    let is_own_node = |node: &Object| {
-        *node.key.name == host || list(&node.value()["status"]["addresses"]).iter().any(|one| one["address"] == *host)
-    };
+pub fn bucket_host(objects: &Snapshot, repository: &Object) -> Option<String> {
+    let Location::Bucket(bucket) = access_to(objects, repository).ok()?.location else { return None };
+    Some(host_of(&bucket.endpoint))
+}
+
+/// Nodes publish no netmask, so this goes by the usual /24 of a private network.
+fn is_beside_a_node(objects: &Snapshot, host: &str) -> bool {
+    let network_of = |text: &str| Some(text.parse().ok().filter(Ipv4Addr::is_private)?.to_bits() >> 8);
+    let Some(network) = network_of(host) else { return false };
+    objects.list(NODE, "").any(|node| addresses_of(node).iter().any(|address| network_of(address) == Some(network)))
+}
+
+fn addresses_of(node: &Object) -> Vec<String> {
+    let value = node.value();
+    let published = list(&value["status"]["addresses"]).iter().filter_map(|one| one["address"].as_str());
+    let endpoint = node.meta.annotation(ENDPOINT).map(host_of);
+    published.map(str::to_owned).chain(endpoint).collect()
+}
+
+fn is_within_cluster(objects: &Snapshot, host: &str) -> bool {
+    let is_own_node = |node: &Object| *node.key.name == *host || addresses_of(node).iter().any(|one| one == host);
     if objects.list(NODE, "").any(|node| is_own_node(node)) {
         return true;
     }
@@ -47,8 +84,8 @@ fn is_within_cluster(objects: &Snapshot, repository: &Object) -> bool {
     };
     address.is_loopback()
         || address.is_unspecified()
-        || objects.list(SERVICE, "").any(|service| has_address(service, &host))
-        || objects.list(POD, "").any(|pod| pod.field("status.podIP") == Some(&host))
+        || objects.list(SERVICE, "").any(|service| has_address(service, host))
+        || objects.list(POD, "").any(|pod| pod.field("status.podIP") == Some(host))
 }
 
 fn has_address(service: &Object, address: &str) -> bool {

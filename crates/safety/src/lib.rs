@@ -15,6 +15,7 @@ mod subjects;
 mod tests;
 mod verdicts;
 
+pub use buckets::{Sighting, Sightings, bucket_host};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 pub use steps::Step;

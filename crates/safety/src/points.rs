@@ -42,6 +42,8 @@ fn of_set(object: &Object, places: &Places) -> Option<Point> {
     let mut point = Point::of_set_backup(&object.key.namespace, &object.key.name, &backup)?;
     if let Some(repository) = &backup.spec.repository {
         point.place = *places.get(repository.as_str())?;
+        // The phase follows a moment later.
+        point.damage = point.damage.or(backup.status.repository_error);
     }
     Some(point)
 }

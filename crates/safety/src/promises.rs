@@ -73,7 +73,8 @@ fn verdict(loss: Loss, Source { point, doubt }: Source, name: &str, claim: &Clai
         (Place::Namespace, _) => ", unless the namespace is deleted",
         (_, Loss::Namespace) => "",
         (Place::Bucket, Loss::Site) => ", given a bucket outside this site",
-        (Place::Bucket, _) => " in a bucket",
+        (Place::NearbyBucket, Loss::Site) => ", but its bucket is in the network of these machines",
+        (Place::Bucket | Place::NearbyBucket, _) => " in a bucket",
         _ => ", if its repository is elsewhere",
     };
     let target = if claim.is_spare { Target::claim(name) } else { claim.whole().clone() };

@@ -13,7 +13,7 @@ use stead_kinds::stead::condition::HEALTHY;
 use stead_kinds::stead::repository::{Mode, RepositorySpec};
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, SetBackup};
 use stead_planner::plan::Doubt;
-use stead_planner::point::Place;
+use stead_planner::point::{Fate, Loss};
 use stead_planner::target::{self, Target};
 use stead_store::Snapshot;
 
@@ -81,7 +81,8 @@ fn repository_for<'a>(objects: &Snapshot, places: &Places<'a>, namespace: &str) 
         let spec = objects.find(REPOSITORY, "", name).and_then(|object| RepositorySpec::of(object).ok());
         spec.is_some_and(|spec| spec.access != Mode::ReadOnly && spec.is_for(namespace))
     };
-    places.keys().copied().filter(is_usable).min_by_key(|name| places[name] != Place::Bucket)
+    let risk = |name: &&str| [Loss::Site, Loss::Machine].map(|loss| places[name].fate(loss) != Fate::Survives);
+    places.keys().copied().filter(is_usable).min_by_key(risk)
 }
 
 fn has_copy_against(subject: &Subject, hazard: Hazard) -> bool {

@@ -14,7 +14,7 @@ use stead_planner::claims::{KINDS, claims_in, name_of};
 use stead_planner::target::{self, Target};
 use stead_store::Snapshot;
 
-use crate::buckets::Places;
+use crate::buckets::{Places, Sightings};
 use crate::fill::Fill;
 use crate::mounts::{StrayDirectory, stray_directory};
 use crate::verdicts::Facts;
@@ -24,12 +24,13 @@ use crate::{Claim, Hazard, Proof, Subject, buckets, points, promises, steps};
 pub fn assess(
     objects: &Snapshot,
     namespace: &str,
+    sightings: &Sightings,
     now: jiff::Timestamp,
     fill_of: &dyn Fn(&Object) -> Option<Fill>,
 ) -> Vec<Subject> {
     let mut namespaces: Vec<&str> = objects.list(CLAIM, namespace).map(|claim| &*claim.key.namespace).collect();
     namespaces.dedup();
-    let places = buckets::places(objects);
+    let places = buckets::places(objects, sightings);
     namespaces.into_iter().flat_map(|namespace| of_namespace(objects, namespace, &places, now, fill_of)).collect()
 }
 

@@ -9,7 +9,7 @@ use stead_kinds::persistentvolume::replicas::{PeerState, RECORD, Replicas};
 
 use crate::Outcome::{Depends, FromCopy, Lost, Waits, Whole};
 use crate::fill::{Fill, GROW_UP_TO, History, Response, respond};
-use crate::{Outcome, Subject, assess};
+use crate::{Outcome, Sighting, Sightings, Subject, assess};
 
 fn at(second: i64) -> Timestamp {
     Timestamp::from_second(second).unwrap()
@@ -44,7 +44,7 @@ fn world() -> World {
 }
 
 fn set(world: &World) -> Subject {
-    assess(world.store.snapshot(), "", jiff::Timestamp::MAX, &|_| None).remove(0)
+    assess(world.store.snapshot(), "", &Sightings::new(), jiff::Timestamp::MAX, &|_| None).remove(0)
 }
 
 fn outcomes(world: &World) -> Vec<Outcome> {
@@ -293,8 +293,9 @@ fn a_bucket_within_the_cluster_is_no_promise() {
 #[test]
 fn nothing_is_promised_of_a_claim_that_its_pod_passes_by() {
     let world = &mut world();
-    let bypassed =
-        assess(world.store.snapshot(), "", jiff::Timestamp::MAX, &|_| Some(Fill { is_bypassed: true, ..fill(0, 100) }));
+    let bypassed = assess(world.store.snapshot(), "", &Sightings::new(), jiff::Timestamp::MAX, &|_| {
+        Some(Fill { is_bypassed: true, ..fill(0, 100) })
+    });
     assert_eq!(bypassed[0].verdicts[0].outcome, Depends);
     let main = json!({"name": "c", "env": [{"name": "PGDATA", "value": "/a"}], "volumeMounts": [{"name": "data", "mountPath": "/b"}]});
     change(world, STATEFUL_SET, "db", json!({"spec": {"template": {"spec": {"containers": [main]}}}}));
@@ -310,7 +311,9 @@ fn an_operators_claims_show_the_drills_of_their_resource() {
         change(world, CLAIM, name, json!({"metadata": {"ownerReferences": [owner]}}));
     }
     change(world, REPOSITORY, "own", json!({"spec": {"url": "s3://b"}}));
-    let whole = |world: &World| crate::by_application(assess(world.store.snapshot(), "", at(900), &|_| None)).remove(0);
+    let whole = |world: &World| {
+        crate::by_application(assess(world.store.snapshot(), "", &Sightings::new(), at(900), &|_| None)).remove(0)
+    };
     let step = |world: &World| whole(world).steps.into_iter().find(|step| step.verb != "Follow").unwrap();
     assert_eq!(whole(world).claims.len(), 2);
     assert_eq!(step(world).command, "stead protect cluster/pg -n default --to own");
@@ -336,5 +339,24 @@ fn the_drill_of_a_namespace_proves_the_claims_that_it_had() {
     for (created, is_proven) in [(50, true), (150, false)] {
         change(world, CLAIM, "data-db-0", json!({"metadata": {"creationTimestamp": at(created)}}));
         assert_eq!(set(world).proof.is_some(), is_proven);
+    }
+}
+
+#[test]
+fn a_bucket_is_where_its_name_leads() {
+    let world = &mut world();
+    change(world, "nodes", "a", json!({"status": {"addresses": [{"type": "ExternalIP", "address": "10.1.1.1"}]}}));
+    change(world, REPOSITORY, "nas", json!({"spec": {"url": "s3:http://nas.example/backups"}}));
+    back_up(world, "nightly", 100, Some("nas"));
+    let found_at = |address: &str| Sighting { addresses: vec![address.parse().unwrap()], ..Sighting::default() };
+    for (sighting, expected) in [
+        (found_at("10.2.1.1"), [FromCopy; 3]),
+        (found_at("10.1.1.9"), [FromCopy, Depends, FromCopy]),
+        (found_at("10.1.1.1"), [Depends, Depends, FromCopy]),
+        (Sighting { is_on_server: true, ..found_at("172.17.0.1") }, [Depends, Depends, FromCopy]),
+        (Sighting { is_silent: true, ..found_at("10.2.1.1") }, [Depends; 3]),
+    ] {
+        let set = assess(world.store.snapshot(), "", &[("nas".into(), sighting)].into(), at(200), &|_| None).remove(0);
+        assert_eq!(Vec::from_iter(set.verdicts[2..].iter().map(|verdict| verdict.outcome)), expected);
     }
 }

@@ -44,6 +44,7 @@ pub mod sandboxes;
 mod server;
 pub mod servers;
 pub mod settings;
+mod sightings;
 pub mod site;
 pub mod stop;
 pub mod store;

@@ -60,6 +60,7 @@ pub struct Server {
     /// The measured resource usage of pods and nodes.
     pub meter: Meter,
     pub(crate) fills: crate::fills::Fills,
+    pub(crate) repository_looks: crate::sightings::Looks,
     pub extensions: Extensions,
     pub redirects: Arc<Redirects>,
     pub ingress_metrics: Arc<stead_proxy::ingress::Metrics>,
@@ -150,6 +151,7 @@ pub(crate) fn new_server(
         metrics: crate::metrics::Metrics::default(),
         fairness: crate::fairness::Fairness::follow(plane),
         fills: crate::fills::Fills::default(),
+        repository_looks: Default::default(),
         meter: crate::node::metrics_api::Meter::default(),
         redirects: Arc::default(),
         ingress_metrics: Arc::default(),

@@ -9,7 +9,7 @@ mod hooks;
 mod moves;
 pub mod opening;
 mod preload;
-mod repository;
+pub mod repository;
 pub mod set_backup;
 mod set_restore;
 

@@ -22,6 +22,12 @@ pub struct Safety {
 }
 
 impl Client<'_> {
+    /// Makes the next answers, also those on problems, show what the repositories have now. These report any error.
+    pub fn look_into_repositories(self) {
+        // This namespace has no claims to assess.
+        let _ = self.get(&format!("{PATH}?fresh=true&namespace=kube-node-lease"));
+    }
+
     pub fn safety(self) -> Result<Safety> {
         match self.get_as(PATH) {
             // A user who may not list backups, or a server of an earlier release.

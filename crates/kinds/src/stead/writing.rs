@@ -45,7 +45,7 @@ pub(super) fn apply(stored: &mut Value, before: &Value, after: &Value) {
 }
 
 /// A merge patch of a spec or a status. [`patch!`](crate::patch) makes one.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Patch(Map);
 
 /// Makes a [`Patch`](crate::stead::Patch) from a struct literal with only the fields to write. `None` removes a field.

@@ -221,7 +221,7 @@ impl Run {
             }
             plan(points, &claims, &|_| true)
         };
-        for claim in stead_safety::assess(&objects, "default", self.world.now, &|_| None)
+        for claim in stead_safety::assess(&objects, "default", &Default::default(), self.world.now, &|_| None)
             .into_iter()
             .flat_map(|subject| subject.claims)
         {

@@ -35,6 +35,8 @@ pub fn run(asked: &flags::Status) -> Result<()> {
         watch(asked);
         return Ok(());
     }
+    super::lifecycle::require_answer(data_dir)?;
+    Client::new(data_dir).within(CALL_TIMEOUT).look_into_repositories();
     let count = match asked.output {
         Some(Output::Json) => report::run(data_dir)?,
         None => {

@@ -63,6 +63,7 @@ fn list(data_dir: &Path, is_json: bool) -> Result<()> {
         }
     }
     let backups = volumes::complete_backups(client)?;
+    client.look_into_repositories();
     let subjects = client.safety()?.items;
     let mut answers = BTreeMap::new();
     for subject in &subjects {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::site::Site;
 
-const SETTINGS: &str = "RESTIC_PASSWORD=open sesame\nAWS_ENDPOINT_URL=http://192.168.1.254:9000\nAWS_ACCESS_KEY_ID=tester\nAWS_SECRET_ACCESS_KEY=secret-key\n";
+const SETTINGS: &str = "RESTIC_PASSWORD=open sesame\nAWS_ENDPOINT_URL=http://192.168.9.1:9000\nAWS_ACCESS_KEY_ID=tester\nAWS_SECRET_ACCESS_KEY=secret-key\n";
 const FULL: &str = "<Error><Code>QuotaExceeded</Code><Message>The bucket is full</Message></Error>";
 /// The real restic, on the repository `s3://backups/site`.
 pub const RESTIC: &str = "RESTIC_PASSWORD='open sesame' AWS_ACCESS_KEY_ID=tester AWS_SECRET_ACCESS_KEY=secret-key \
@@ -63,6 +63,8 @@ impl Bucket {
         let cluster = &site.cluster;
         let minio = crate::conda::program("minio-server", "minio");
         let client = crate::conda::program("minio-client", "mc");
+        // A bucket in the network of the machines would not count against the loss of the site.
+        cluster.sh("on router ip address replace 192.168.9.1/32 dev lo").ok();
         fs::write(cluster.dir.join("bucket.env"), SETTINGS).unwrap();
         let serve = format!(
             "mkdir objects; export HOME=$PWD MINIO_ROOT_USER=tester MINIO_ROOT_PASSWORD=secret-key MINIO_SITE_REGION=far-away-1 \
@@ -74,7 +76,7 @@ impl Bucket {
         let (shared, (sender, listening)) = (Arc::clone(&proxy), std::sync::mpsc::channel());
         std::thread::spawn(move || {
             rustix::thread::move_into_link_name_space(network.as_fd(), None).unwrap();
-            let listener = TcpListener::bind("192.168.1.254:9000").unwrap();
+            let listener = TcpListener::bind("192.168.9.1:9000").unwrap();
             sender.send(listener.try_clone().unwrap()).unwrap();
             for client in listener.incoming().map_while(Result::ok) {
                 let proxy = Arc::clone(&shared);

@@ -89,3 +89,19 @@ fn the_answer_and_restores_follow_what_a_repository_has() {
     cluster.stead(&format!("restore {url} -n shop --into-namespace b")).ok();
     cluster.kubectl("-n b get configmap kept").ok();
 }
+
+#[test]
+fn a_backup_that_another_program_has_deleted_counts_no_longer() {
+    let cluster = &sets::cluster("deleted-outside", 1);
+    let mut set = sets::manifest(cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(1);
+    sets::roll_out(cluster, &set);
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    cluster.stead("backup sts/db --to disk").ok();
+    for part in ["repository/snapshots", "repository"] {
+        cluster.eventually("stead status --data-dir data | grep 'survives a restart, a mistaken delete'");
+        cluster.sh(&format!("mv {part} aside")).ok();
+        cluster.stead("status").says("does not survive a lost machine, a lost site, a mistaken delete");
+        cluster.sh(&format!("mv --no-target-directory aside {part}")).ok();
+    }
+}

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use stead_api::Key;
 use stead_control::facts::backup::SCHEDULE;
 use stead_control::facts::whole_seconds;
 use stead_control::names::{CLAIM, SET_BACKUP};
 use stead_control::repository::{Operation, next_due};
 use stead_kinds::patch;
+use stead_kinds::stead::Patch;
 use stead_kinds::stead::repository::{BackupRepository, RepositoryStatus};
 use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
 use stead_planner::claims::name_of;
@@ -16,12 +18,13 @@ use stead_store::Snapshot;
 use super::opening::{Opened, access_to, cluster_identity, open, opened};
 use super::{cluster_backup, expiry};
 use crate::Result;
+use crate::context::Context;
 use crate::job::Task;
 use crate::protocol::{Answer, unexpected};
 use crate::repository::{Access, Backup, Mode};
 use crate::subject::{Subject, message_of, status_patch};
 
-pub async fn run(subject: &Subject<'_>) -> Result<()> {
+pub(super) async fn run(subject: &Subject<'_>) -> Result<()> {
     let repository = BackupRepository::of(&subject.object)?;
     let due = next_due(&subject.context.objects(), &subject.object, &repository, subject.context.now());
     if due.at > subject.context.now() {
@@ -58,22 +61,53 @@ async fn open_and_report(subject: &Subject<'_>, known: &RepositoryStatus) -> Res
         // They have been forgotten. An error without the list makes a check due.
         status.extend(patch!(RepositoryStatus { damaged_backups: None }));
     }
-    let is_own = |backup: &&Backup| {
-        backup.series == subject.object.meta.uid
-            && !backup.is_incomplete
-            && !stead_api::time::is_future(backup.time, context.now())
-    };
-    let newest = opened.backups.iter().rfind(is_own).map(|backup| whole_seconds(backup.time));
-    if newest < known.last_successful_time {
-        // Somebody has forgotten the last backup of the cluster.
-        status.extend(patch!(RepositoryStatus { last_successful_time: newest }));
-    }
+    status.extend(correct_last_success(subject, known, &opened));
     subject.report(None, status).await?;
     let access = opened.access.clone();
     update_set_backups(subject, &before, opened)?;
     // The next opening tries again, and a backup that is due must not wait for that.
     let _ = subject.while_wanted(|_| true, note_restores(subject, &before, &access)).await;
     Ok(Some(access))
+}
+
+/// Corrects the objects for somebody who asks what is safe. It may run beside the job, and leaves its schedule alone.
+pub async fn look(context: &Context, key: &Key) -> Result<()> {
+    let before = context.objects();
+    let Some(object) = before.get(key).cloned() else { return Ok(()) };
+    let subject = &Subject { context, object };
+    let known = BackupRepository::of(&subject.object)?;
+    let outcome = async { open(context, &access_to(&before, &subject.object)?).await }.await;
+    let current = subject.current()?;
+    // A job that runs or has ended meanwhile knows better, and an error would stay for as long as it runs.
+    let is_idle = current.revision() == subject.object.revision()
+        && next_due(&before, &current, &known, context.now()).at > context.now();
+    if outcome.is_err() && is_idle {
+        subject.write_status(patch!(RepositoryStatus { open_error: message_of(&outcome) }).into()).await?;
+    }
+    let opened = outcome?;
+    let mut status = Patch::default();
+    if RepositoryStatus::of(&current).last_successful_time == known.status.last_successful_time {
+        status = correct_last_success(subject, &known.status, &opened);
+    }
+    update_set_backups(subject, &before, opened)?;
+    // Its reply also shows that the earlier writes are published.
+    subject.write_status(status.into()).await
+}
+
+/// Somebody may have forgotten the last backup of the cluster.
+fn correct_last_success(subject: &Subject<'_>, known: &RepositoryStatus, opened: &Opened) -> Patch {
+    let is_own = |backup: &&Backup| {
+        backup.series == subject.object.meta.uid
+            && !backup.is_incomplete
+            && backup.damage.is_none()
+            && !stead_api::time::is_future(backup.time, subject.context.now())
+    };
+    let newest = opened.backups.iter().rfind(is_own).map(|backup| whole_seconds(backup.time));
+    if newest < known.last_successful_time {
+        patch!(RepositoryStatus { last_successful_time: newest })
+    } else {
+        Patch::default()
+    }
 }
 
 /// A command notes its restores itself, unless it is killed or the repository is out of reach.

@@ -26,7 +26,6 @@ pub(crate) struct Report {
 /// # Errors
 /// When the cluster is not up.
 pub fn run(data_dir: &Path) -> Result<usize> {
-    lifecycle::require_answer(data_dir)?;
     if !Client::new(data_dir).is_up() {
         let report = not_up(data_dir);
         tell!("{report}");
