@@ -22,6 +22,7 @@ mod failure;
 mod index;
 mod library;
 mod lock;
+mod machines;
 mod mode;
 mod open;
 mod packer;

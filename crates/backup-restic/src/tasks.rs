@@ -21,7 +21,7 @@ use crate::failure::{Failure, Kind};
 use crate::index::{Index, State};
 use crate::lock::{self, Lock, Sharing};
 use crate::open::Opened;
-use crate::{Backup, LiveVolume, Source, check, commit, drills, preload, prune, restore, restores};
+use crate::{Backup, LiveVolume, Source, check, commit, drills, machines, preload, prune, restore, restores};
 
 /// How long a task waits for a lock, unless it names its own time.
 pub const LOCK_WAIT: Duration = Duration::from_secs(6 * 3600);
@@ -77,6 +77,10 @@ pub enum Task {
     NoteRestores(Notes),
     /// Gives the [`Notes`].
     ReadRestores,
+    /// Does nothing with read-only access.
+    NoteMachines(stead_planner::machines::Machines),
+    /// Gives all those notes.
+    ReadMachines,
     /// Removes backups and unused data. It waits this long for the locks of others.
     Prune {
         forgotten: Vec<String>,
@@ -148,8 +152,10 @@ fn perform_in(opened: &Opened, access: &Access, task: Task) -> Result<Value> {
             let _lock = lock_to_write()?;
             drills::note(opened, backup, result, was_checked)?;
         }
-        Task::NoteRestores(_) if access.mode == Mode::ReadOnly => {}
+        Task::NoteRestores(_) | Task::NoteMachines(_) if access.mode == Mode::ReadOnly => {}
         Task::NoteRestores(notes) => restores::note(opened, &notes)?,
+        Task::NoteMachines(note) => machines::note(opened, &note)?,
+        Task::ReadMachines => return Ok(json!(machines::read(opened)?)),
         Task::ReadRestores => return Ok(json!(restores::read(opened)?)),
         Task::Restore { backup, members } => {
             let _lock = lock_to_read()?;

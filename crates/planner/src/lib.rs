@@ -8,6 +8,7 @@ pub mod copies;
 pub mod definitions;
 pub mod history;
 pub mod listing;
+pub mod machines;
 pub mod plan;
 pub mod point;
 pub mod retention;

@@ -78,6 +78,7 @@ pub(crate) fn perform(server: &dyn Server, access: &Access, task: job::Task, wat
         }
         job::Task::AwaitPruning => Task::AwaitPruning,
         job::Task::NoteRestores(notes) => Task::NoteRestores(notes),
+        job::Task::NoteMachines(note) => Task::NoteMachines(note),
         job::Task::NoteDrill { backup, result, was_checked } => Task::NoteDrill { backup, result, was_checked },
         job::Task::TryLock => Task::TryLock,
         job::Task::Prune { forgotten } => Task::Prune { forgotten, patience: PRUNE_LOCK_TIMEOUT },

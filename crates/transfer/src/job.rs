@@ -87,6 +87,7 @@ pub enum Task {
         was_checked: bool,
     },
     NoteRestores(stead_planner::history::Notes),
+    NoteMachines(stead_planner::machines::Machines),
     /// Removes these backups and unused data.
     Prune {
         forgotten: Vec<String>,

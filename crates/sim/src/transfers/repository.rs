@@ -148,6 +148,8 @@ impl World {
                 }
                 Ok(Answer::Done)
             }
+            // No machine joins during a simulation.
+            Task::NoteMachines(_) => Ok(Answer::Done),
             Task::NoteRestores(notes) => {
                 restores.extend(notes.iter().cloned());
                 Ok(Answer::Done)

@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow, ensure};
 use jiff::Timestamp;
-use stead_backup_restic::{Access, Backup, Identity, Kind, Run, keep_one_cluster};
+use stead_backup_restic::{Access, Backup, Identity, Kind, Run, Task, keep_one_cluster};
 use stead_cli::flags::Restore;
 use stead_planner::claims::{Claims, part_of};
 use stead_planner::history::{Histories, Notes};
+use stead_planner::machines::Machines;
 use stead_planner::point::{Form, Point};
 use stead_planner::target::Target;
 
@@ -74,6 +75,7 @@ pub struct Catalog {
     pub live: Claims,
     /// The restores that the places have noted.
     notes: Notes,
+    machines: Vec<Machines>,
 }
 
 impl Catalog {
@@ -107,6 +109,11 @@ impl Catalog {
 
     pub fn add_repository(&mut self, access: &Access, backups: Vec<Backup>) -> Result<()> {
         self.notes.extend(notes::in_repository(access)?);
+        if self.query.target.is_cluster() {
+            let machines: Vec<Machines> =
+                during("opening the repository", |watcher| access.run(&Task::ReadMachines, watcher))?;
+            self.machines.extend(machines);
+        }
         self.add(backups.into_iter().map(|backup| Entry::in_repository(access, backup)));
         Ok(())
     }

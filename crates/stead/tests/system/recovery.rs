@@ -222,3 +222,22 @@ fn the_replacement_of_a_single_server_stops_when_the_original_returns() {
     cluster.sh("on b stead volume adopt pvc- --node a --data-dir b").ok();
     cluster.eventually("kubectl exec db-0 -- cat /data/rows | grep late");
 }
+
+#[test]
+fn a_machine_that_joined_after_the_backup_keeps_its_newer_data() {
+    let rack = Rack::bare("recovery-later");
+    let cluster = &rack.cluster;
+    cluster.sh(&rack.up("a", "")).ok();
+    create_set(cluster, 1);
+    cluster.sh(&format!("{PASSWORD}; stead repository add disk {REPOSITORY} --data-dir a")).ok();
+    back_up(cluster, "a");
+    rack.join("b", &cluster.sh("on a stead token create --print-join-command --data-dir a").ok());
+    cluster.eventually("ls repository/stead-machines/*");
+    cluster.sh("stead volume move data-db-0 --to b --data-dir a").ok();
+    cluster.eventually("kubectl exec db-0 -- sh -c 'echo late > /data/rows'");
+    destroy(&rack, &["a"]);
+    rack.connect("a", true);
+    assert!(recover(cluster, "a", &format!("--from {REPOSITORY}")).contains("node b joined after the backup"));
+    cluster.eventually("kubectl exec db-0 -- cat /data/rows | grep late");
+    cluster.eventually("stead status --check --data-dir a");
+}

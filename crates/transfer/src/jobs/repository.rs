@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 
 use stead_api::Key;
 use stead_control::facts::backup::SCHEDULE;
-use stead_control::facts::whole_seconds;
-use stead_control::names::{CLAIM, SET_BACKUP};
+use stead_control::facts::{cluster, whole_seconds};
+use stead_control::names::{CLAIM, NODE, SET_BACKUP};
 use stead_control::repository::{Operation, next_due};
+use stead_kinds::machine::has_joined;
 use stead_kinds::patch;
 use stead_kinds::stead::Patch;
 use stead_kinds::stead::repository::{BackupRepository, RepositoryStatus};
 use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
 use stead_planner::claims::name_of;
 use stead_planner::history::{History, Notes, RESTORED};
+use stead_planner::machines::Machines;
 use stead_store::Snapshot;
 
 use super::opening::{Opened, access_to, cluster_identity, open, opened};
@@ -21,7 +23,7 @@ use crate::Result;
 use crate::context::Context;
 use crate::job::Task;
 use crate::protocol::{Answer, unexpected};
-use crate::repository::{Access, Backup, Mode};
+use crate::repository::{Access, Backup, Mode, identity};
 use crate::subject::{Subject, message_of, status_patch};
 
 pub(super) async fn run(subject: &Subject<'_>) -> Result<()> {
@@ -64,10 +66,30 @@ async fn open_and_report(subject: &Subject<'_>, known: &RepositoryStatus) -> Res
     status.extend(correct_last_success(subject, known, &opened));
     subject.report(None, status).await?;
     let access = opened.access.clone();
+    let machines = machines_to_note(subject, &opened);
     update_set_backups(subject, &before, opened)?;
     // The next opening tries again, and a backup that is due must not wait for that.
     let _ = subject.while_wanted(|_| true, note_restores(subject, &before, &access)).await;
+    if let Some(machines) = machines {
+        let _ = subject.while_wanted(|_| true, context.in_repository(&access, Task::NoteMachines(machines))).await;
+    }
     Ok(Some(access))
+}
+
+/// A repository without a backup of this cluster may be a tenant's, and learns nothing of the machines.
+fn machines_to_note(subject: &Subject<'_>, opened: &Opened) -> Option<Machines> {
+    let objects = subject.context.objects();
+    let own = identity::of(&objects.get(&cluster::key())?.value());
+    // A restore takes a successor for its predecessor until it has written a backup.
+    let is_of_lineage =
+        |backup: &&Backup| own.owns(backup) || own.has_taken_over && own.ancestors.contains(&backup.cluster.id);
+    let backups = Vec::from_iter(opened.backups.iter().filter(is_of_lineage));
+    if !backups.iter().any(|backup| backup.set.is_empty()) {
+        return None;
+    }
+    let writer = if backups.iter().any(|backup| own.owns(backup)) { &own } else { &backups.last()?.cluster };
+    let nodes = objects.list(NODE, "").filter(|node| has_joined(node)).map(|node| node.value()).collect();
+    Some(Machines { cluster: writer.id.clone(), time: subject.context.now(), nodes })
 }
 
 /// Corrects the objects for somebody who asks what is safe. It may run beside the job, and leaves its schedule alone.

@@ -12,14 +12,16 @@ use stead_backup_format::manifest::{Gap, Manifest, Volume};
 use stead_backup_restic::Member;
 use stead_control::facts::list;
 use stead_control::facts::matching::NEEDS_SOURCE;
-use stead_control::names::{DIRECTORY_PROVISIONER, POD, SERVICE, STATEFUL_SET};
+use stead_control::names::{DIRECTORY_PROVISIONER, POD, REPOSITORY, SERVICE, STATEFUL_SET};
 use stead_control::resumption;
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
+use stead_kinds::stead::repository::RepositoryStatus;
 use stead_planner::application::objects_of;
 use stead_planner::claims::{Claims, key_of};
 use stead_planner::history::{RESTORED, Restore};
+use stead_planner::machines::Machines;
 use stead_planner::plan::{Plan, Source, claims_of, plan};
 use stead_planner::point::Form;
 use stead_planner::selection::{Objects, controller, uses_claim};
@@ -41,6 +43,8 @@ pub struct Assembly<'a> {
     pub origins: BTreeMap<String, &'a Entry>,
     /// What a restore of the whole cluster cannot bring back, each with what to do about it.
     pub obstacles: BTreeSet<String>,
+    /// The nodes that have joined after the base.
+    later_nodes: Vec<String>,
 }
 
 impl Catalog {
@@ -77,7 +81,9 @@ impl Catalog {
             contents,
             origins: BTreeMap::new(),
             obstacles: BTreeSet::new(),
+            later_nodes: Vec::new(),
         };
+        assembly.add_later_nodes();
         assembly.add_objects();
         for (claim, source) in assembly.plan.sources.clone() {
             assembly.add_data(&claim, source);
@@ -158,6 +164,9 @@ impl<'a> Assembly<'a> {
 
     pub fn remarks(&self) -> Vec<String> {
         let mut remarks = self.catalog.remarks(&self.plan);
+        for node in &self.later_nodes {
+            remarks.push(format!("node {node} joined after the backup, and may have newer data"));
+        }
         let pods = self.contents.objects.iter().filter(|(key, _)| key.kind == POD).map(|(_, pod)| pod.clone());
         let loaded = &self.contents.manifest.loaded_images;
         let images = Vec::from_iter(stead_planner::application::loaded_images(pods, &|image| loaded.contains(image)));
@@ -175,6 +184,26 @@ impl<'a> Assembly<'a> {
         for line in self.departures().iter().chain(&self.remarks()).chain(&self.obstacles) {
             complain!("stead: {line}");
         }
+    }
+
+    fn add_later_nodes(&mut self) {
+        if let Some(note) = Machines::newest(&self.catalog.machines, &self.catalog.cluster.id)
+            && self.base.is_some_and(|base| base.point.time < note.time)
+        {
+            self.later_nodes = note.add_to(&mut self.contents.objects, &self.contents.manifest.own_nodes);
+        }
+    }
+
+    /// Only the job of a BackupRepository notes machines.
+    pub fn remark_on_unknown_nodes(&self) -> Option<String> {
+        let id = self.base?.repository().and_then(|access| access.id.clone());
+        let mut repositories = self.contents.objects.iter().filter(|(key, _)| key.kind == REPOSITORY);
+        if id.is_some() && repositories.any(|(_, object)| RepositoryStatus::of_value(object).id == id) {
+            return None;
+        }
+        let remark =
+            "if a machine joined after this backup, it may have newer data; join it again, and Stead lets you choose";
+        Some(remark.into())
     }
 
     fn add_objects(&mut self) {

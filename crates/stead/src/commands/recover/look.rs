@@ -92,6 +92,7 @@ impl Look {
         }
         found.applications = assembly.departures();
         found.remarks = assembly.remarks();
+        found.remarks.extend(assembly.remark_on_unknown_nodes());
         found.remarks.extend(assembly.plan.lost.iter().map(|claim| format!("no backup has the data of claim {claim}")));
         found.remarks.extend(site::remark_on_addresses(&asked.cluster.data_dir, &catalog, &record));
         let obstacles = Vec::from_iter(assembly.obstacles);

@@ -5,17 +5,19 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use k8s_openapi::api::core::v1::Node;
 use stead_api::time::unless_future;
 use stead_api::{Key, Object};
 use stead_kinds::cronjob::schedule::Schedule;
+use stead_kinds::machine::has_joined;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::repository::{BackupRepository, Mode, RepositorySpec, RepositoryStatus};
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus};
 use stead_kinds::stead::set_restore::RestoreSpec;
-use stead_store::Snapshot;
+use stead_store::{Event, Snapshot};
 
 use super::duties;
-use crate::facts::names::{NAMESPACE, REPOSITORY, SET_BACKUP};
+use crate::facts::names::{NAMESPACE, NODE, REPOSITORY, SET_BACKUP};
 use crate::facts::{self, cluster};
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
 
@@ -34,6 +36,7 @@ pub const CONTROLLER: Controller = Controller {
     watches: &[
         Watch { kind: REPOSITORY, keys: |_, event| vec![event.key().clone()] },
         Watch { kind: NAMESPACE, keys: |view, event| cluster::woken_by_take_over(view.snapshot, event, REPOSITORY) },
+        Watch { kind: NODE, keys: woken_by_node },
     ],
     group_watches: &[],
     reconcile,
@@ -67,6 +70,10 @@ pub fn next_due(snapshot: &Snapshot, repository: &Object, state: &BackupReposito
     if status.open_error.is_some() || is_suspended(snapshot, repository) {
         return due;
     }
+    // An opening notes the machines in the repository.
+    for arrival in snapshot.list(NODE, "").filter_map(|node| arrival_of(node)).filter(|arrival| *arrival >= last_open) {
+        due.at = due.at.min(facts::after(arrival, 1));
+    }
     let next = |schedule: &str, last: Timestamp| Schedule::parse(schedule).ok()?.next(last, &TimeZone::UTC);
     if let Some(backups) = &spec.cluster_backups
         && let Some(at) = next(&backups.schedule, since(status.last_schedule_time))
@@ -93,6 +100,24 @@ pub fn next_due(snapshot: &Snapshot, repository: &Object, state: &BackupReposito
         return due;
     };
     due.min(Due { at: facts::after(last_check, repeated_after), operation: Operation::Check })
+}
+
+/// When a machine that has joined last became ready. Its own clock may be behind that of the server.
+fn arrival_of(node: &Object) -> Option<Timestamp> {
+    if !has_joined(node) {
+        return None;
+    }
+    let typed = node.view::<Node>();
+    let conditions = typed.status.as_ref()?.conditions.as_ref()?;
+    let ready = conditions.iter().find(|one| one.type_ == "Ready" && one.status == "True")?;
+    ready.last_transition_time.as_ref().map(|time| time.0).max(node.meta.creation_timestamp)
+}
+
+fn woken_by_node(view: &View, event: &Event) -> Vec<Key> {
+    if !event.deleted && event.old.as_deref().and_then(arrival_of) == arrival_of(&event.object) {
+        return Vec::new();
+    }
+    view.list(REPOSITORY, "").map(|repository| repository.key.clone()).collect()
 }
 
 pub(super) fn check_schedule(spec: &RepositorySpec) -> Option<&str> {
