@@ -6,6 +6,7 @@
 
 pub(crate) mod dispute;
 pub mod given_up;
+pub mod renewal;
 pub mod rivals;
 mod stored;
 pub mod survey;

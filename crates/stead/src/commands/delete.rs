@@ -32,6 +32,7 @@ const OWN_FILES: &[&str] = &[
     "alerts.json",
     "archives.json",
     "audit.json",
+    "home.json",
     "volume-disk.img",
     "volume-disk.json",
     "stead.log",

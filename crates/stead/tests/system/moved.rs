@@ -224,3 +224,20 @@ fn a_repaired_store_that_lost_a_claim_keeps_the_data_of_its_volume() {
     cluster.kubectl("rollout status statefulset/c --timeout=90s").ok();
     counts(&cluster, 2);
 }
+
+#[test]
+fn a_copied_data_directory_expires_only_its_own_backups() {
+    let cluster = Cluster::new("copied-backups");
+    let back_up = || {
+        cluster.start("--no-node").ok();
+        cluster.stead("repository add disk local:$PWD/repository --credentials keys").ok();
+        cluster.stead("backup --to disk --keep 1").ok();
+        let count = cluster.stead("backup --list").ok().matches("| cluster-").count();
+        cluster.stead("down").ok();
+        count
+    };
+    cluster.sh("echo RESTIC_PASSWORD=x > keys").ok();
+    assert_eq!(back_up(), 1);
+    cluster.sh("mv data original && cp -a original data").ok();
+    assert_eq!([back_up(), back_up()], [2, 2]);
+}

@@ -24,9 +24,9 @@ use stead_kinds::persistentvolume::replicas::{PeerState, RECORD, REPLICATED, Rep
 use stead_kinds::persistentvolume::{COPY_FROM, SHARED_FROM, directory};
 use stead_planner::history::{History, RESTORED, Restore};
 use stead_planner::selection::Objects;
+use stead_serve::recovery::renewal::Renewal;
 use stead_store_disk::exported;
 
-use crate::commands::backup::identity::Renewal;
 use crate::complain;
 
 #[derive(Default)]
