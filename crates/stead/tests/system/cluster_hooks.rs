@@ -86,6 +86,7 @@ fn a_hook_that_fails_in_a_scheduled_backup_is_a_problem() {
     let mut set = sets::manifest(cluster, "db", &[("after-snapshot", "test -e /log/mended")]);
     set["spec"]["replicas"] = json!(1);
     sets::roll_out(cluster, &set);
+    cluster.kubectl("create service clusterip db --clusterip None").ok();
     cluster.stead("repository add disk local:$PWD/repository").ok();
     let patch = json!({"spec": {"clusterBackups": {"schedule": "@every 5s", "keep": 99}}});
     cluster.kubectl(&format!("patch backuprepository disk --type merge -p '{patch}'")).ok();

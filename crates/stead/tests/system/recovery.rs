@@ -229,6 +229,7 @@ fn a_machine_that_joined_after_the_backup_keeps_its_newer_data() {
     let cluster = &rack.cluster;
     cluster.sh(&rack.up("a", "")).ok();
     create_set(cluster, 1);
+    cluster.kubectl("create service clusterip db --clusterip None").ok();
     cluster.sh(&format!("{PASSWORD}; stead repository add disk {REPOSITORY} --data-dir a")).ok();
     back_up(cluster, "a");
     rack.join("b", &cluster.sh("on a stead token create --print-join-command --data-dir a").ok());
