@@ -90,14 +90,16 @@ fn volumes_directories(data_dir: &Path) -> Vec<PathBuf> {
     all
 }
 
-/// The name of a named disk that has data of this machine.
-pub fn named_disk_with_data(data_dir: &Path) -> Option<String> {
+/// The name of a named disk that has data of this machine, other than these directories.
+pub fn named_disk_with_data(data_dir: &Path, kept: &[String]) -> Option<String> {
     let all = volumes_directories(data_dir).into_iter().flat_map(|volumes| of_node(&volumes).unwrap_or_default());
-    all.filter(|one| one.form != Form::Partial).find_map(|one| disks::disk_of(&one.name).map(str::to_owned))
+    let mut lost = all.filter(|one| one.form != Form::Partial && !kept.contains(&one.name));
+    lost.find_map(|one| disks::disk_of(&one.name).map(str::to_owned))
 }
 
-/// A line for each piece of data that would go with this machine. A running server may know a better description.
-pub fn losses(data_dir: &Path, describe: impl Fn(&str) -> Option<String>) -> Vec<String> {
+/// A line for each piece of data that would go with this machine, other than these directories. A running server may
+/// know a better description.
+pub fn losses(data_dir: &Path, kept: &[String], describe: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let mut lines = Vec::new();
     for volumes in volumes_directories(data_dir) {
         let all = of_node(&volumes);
@@ -105,7 +107,7 @@ pub fn losses(data_dir: &Path, describe: impl Fn(&str) -> Option<String>) -> Vec
         if all.is_err() || volumes.is_symlink() && !volumes.exists() {
             lines.push(format!("all volumes in {}, which cannot be listed now", volumes.display()));
         }
-        for holding in all.unwrap_or_default() {
+        for holding in all.unwrap_or_default().into_iter().filter(|one| !kept.contains(&one.name)) {
             match holding.form {
                 Form::Partial => {}
                 Form::Volume => lines.push(describe(&holding.name).unwrap_or_else(|| holding.to_string())),

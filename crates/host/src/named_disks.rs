@@ -22,6 +22,7 @@ use std::time::SystemTime;
 use serde::{Deserialize, Serialize};
 use stead_file_tree::copy;
 use stead_kinds::persistentvolume::disks::{self, LINK_PREFIX, Sizes};
+use stead_kinds::persistentvolume::identity;
 
 pub use self::succession::Choice;
 use crate::{machine, record, workspace};
@@ -64,7 +65,7 @@ fn contents_of(root: &Path) -> Result<Vec<String>> {
     for node in record::names_in(root)? {
         names.extend(record::names_in(&root.join(node).join("volumes"))?);
     }
-    names.retain(|name| name != stead_kinds::persistentvolume::identity::DIRECTORY);
+    names.retain(|name| name != identity::DIRECTORY);
     Ok(names)
 }
 
@@ -123,11 +124,11 @@ pub fn note_owner(data_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Deletes the volumes of this machine from the disks that are mounted.
+/// Deletes the volumes of this machine from the disks that are mounted, except for the foreign ones.
 pub fn wipe(data_dir: &Path) -> Result<()> {
     for disk in usable(data_dir) {
         for node in workspace::node_names(data_dir) {
-            record::remove_all(&disk.link().join(node))?;
+            disk.wipe_node(&node)?;
         }
         disk.unlink()?;
     }
@@ -336,7 +337,7 @@ impl NamedDisk {
         }
         for node in record::names_in(&self.link())? {
             let volumes = self.volumes_of(&node);
-            record::remove_all(&volumes.join(stead_kinds::persistentvolume::identity::DIRECTORY))?;
+            record::remove_all(&volumes.join(identity::DIRECTORY))?;
             // This fails if a volume was created meanwhile.
             if volumes.exists() {
                 fs::remove_dir(volumes)?;
@@ -353,6 +354,30 @@ impl NamedDisk {
         }
         self.require_unused(&self.contents()?)?;
         self.forget()
+    }
+
+    /// The directories that [`wipe`] leaves on the disk.
+    pub fn foreign_contents(&self) -> Result<Vec<String>> {
+        let mut foreign = Vec::new();
+        for node in workspace::node_names(&self.data_dir) {
+            let names = record::names_in(&self.volumes_of(&node))?;
+            foreign.extend(names.into_iter().filter(|name| arrivals::is_foreign(&self.data_dir, &node, name)));
+        }
+        Ok(foreign)
+    }
+
+    fn wipe_node(&self, node: &str) -> Result<()> {
+        let volumes = self.volumes_of(node);
+        let (foreign, own): (Vec<String>, Vec<String>) =
+            record::names_in(&volumes)?.into_iter().partition(|name| arrivals::is_foreign(&self.data_dir, node, name));
+        if foreign.is_empty() {
+            return record::remove_all(&self.link().join(node));
+        }
+        for name in own.iter().filter(|name| *name != identity::DIRECTORY) {
+            record::remove_all(&volumes.join(name))?;
+            crate::forget_identity(&volumes, name)?;
+        }
+        Ok(())
     }
 
     /// A machine with nodes keeps the id, by which it tells this disk from earlier ones.
@@ -433,6 +458,26 @@ mod tests {
         disk.add(&new, None, None).unwrap();
         assert_eq!(disk.contents().unwrap(), ["pvc"]);
         assert_eq!(disk.size().unwrap(), 7);
+    }
+
+    #[test]
+    fn a_deletion_leaves_what_the_disk_has_brought_along_and_nobody_has_used() {
+        let scratch = Scratch::new("disk-foreign");
+        let disk = disk_with_volume(&scratch);
+        let volumes = disk.volumes_of("a").canonicalize().unwrap();
+        let create = |names: &[&str]| names.iter().for_each(|name| fs::create_dir(volumes.join(name)).unwrap());
+        let name = |prefix: &str, number: u8| format!("{prefix}-{number:036}-on-fast");
+        let foreign = [name("pvc", 1), name("pvc", 2) + ".old-1", name("snapcontent", 3)];
+        create(&[&foreign[0], &foreign[2], &name("pvc", 4)]);
+        disk.release().unwrap();
+        disk.add(&scratch.path().join("mnt"), None, None).unwrap();
+        arrivals::forget(&disk.data_dir, &name("pvc", 4)).unwrap();
+        create(&[&foreign[1], &name("pvc", 5), &name("snapcontent", 6)]);
+        assert_eq!(disk.foreign_contents().unwrap().len(), 3);
+        wipe(&disk.data_dir).unwrap();
+        let mut left = record::names_in(&volumes).unwrap();
+        left.sort();
+        assert_eq!(left, foreign);
     }
 
     #[test]

@@ -11,14 +11,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use stead_file_tree::copy;
-use stead_kinds::persistentvolume::identity::{DIRECTORY, Identity};
 use stead_planner::copies::Arrival;
 
-use super::inheritance::{ORPHAN_INFIX, make_orphan};
+use super::inheritance::make_orphan;
 use super::{NamedDisk, RECORD, ROOT, Record, arrivals, contents_of};
 use crate::record;
 
 const CHUNK_BYTES: usize = 1 << 20;
+const SNAPSHOT: &str = "snapcontent-";
 
 /// What the administrator has said about the volumes that are on a disk already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +34,8 @@ impl NamedDisk {
         let contents = contents_of(&root)?;
         self.require_unused(&contents)?;
         if choice == Some(Choice::SetAside) {
-            return set_aside_all(&root);
+            set_aside_all(&root)?;
+            return mark_snapshots(&root, &contents);
         }
         let copied = known.filter(|known| known.was_copied_to(directory));
         let original = copied.and_then(mounted_original);
@@ -58,8 +59,13 @@ impl NamedDisk {
             copy::sync_file_systems([root.clone()])?;
         }
         let arrival = if choice.is_some() { Arrival::Chosen } else { Arrival::Unchecked };
-        volumes.iter().try_for_each(|volume| arrivals::mark(&root, volume, arrival))
+        volumes.iter().try_for_each(|volume| arrivals::mark(&root, volume, arrival))?;
+        mark_snapshots(&root, &contents)
     }
+}
+
+fn mark_snapshots(root: &Path, contents: &[String]) -> Result<()> {
+    contents.iter().filter(|name| name.starts_with(SNAPSHOT)).try_for_each(|name| arrivals::mark_snapshot(root, name))
 }
 
 fn refusal(directory: &Path, doubt: &str) -> Error {
@@ -72,20 +78,17 @@ fn refusal(directory: &Path, doubt: &str) -> Error {
 
 /// Snapshots never change, and no pod gets an unfinished copy.
 fn is_volume(name: &str) -> bool {
-    !name.starts_with('.') && !name.starts_with("snapcontent-") && !name.ends_with(".partial")
+    !name.starts_with('.') && !name.starts_with(SNAPSHOT) && !name.ends_with(".partial")
 }
 
 fn set_aside_all(root: &Path) -> Result<()> {
     for node in record::names_in(root)? {
         let volumes = root.join(node).join("volumes");
         for name in record::names_in(&volumes)?.iter().filter(|name| is_volume(name)) {
-            // An orphan gets a uid when it is adopted.
-            let identity = record::read::<Identity>(&volumes.join(DIRECTORY).join(name)).ok().flatten();
-            if name.contains(ORPHAN_INFIX) && identity.is_none_or(|identity| identity.uid.is_empty()) {
-                continue;
+            if !arrivals::is_set_aside(&volumes, name) {
+                make_orphan(&volumes, name)?;
+                crate::forget_identity(&volumes, name)?;
             }
-            make_orphan(&volumes, name)?;
-            crate::forget_identity(&volumes, name)?;
         }
     }
     arrivals::forget_all(root)

@@ -187,8 +187,8 @@ impl Unpacked {
             let volumes = workspace::volumes_directory(data_dir, &node);
             let forget = |name: &str| forget_identity(&disks::directory_on(&volumes, disks::disk_of(name)), name);
             for name in workspace::volume_names(data_dir, &node)? {
-                // What a disk has brought along was never written by this cluster.
-                let is_own = workspace::is_generated(&name) && named_disks::arrivals::of(data_dir, &name)?.is_none();
+                let is_foreign = named_disks::arrivals::is_foreign(data_dir, &node, &name);
+                let is_own = workspace::is_generated(&name) && !is_foreign;
                 if self.manifest.find(&name).map_or(is_own, |volume| volume.member.is_some()) {
                     discard(disks::path_of(&volumes, &name), &self.workspace.beside_volume(&node, &name)?)?;
                     if self.manifest.find(&name).is_none() {

@@ -5,9 +5,10 @@ use std::path::Path;
 use anyhow::{Result, bail, ensure};
 use stead_cli::flags::Delete;
 use stead_client::{Client, rights};
-use stead_host::holdings;
+use stead_host::{holdings, named_disks};
 
 use super::lifecycle;
+use crate::tell;
 use crate::terminal::confirm::{Consent, warn_of};
 
 /// What Stead keeps in a data directory, up to the first dot of each name.
@@ -45,21 +46,37 @@ pub fn run(asked: &Delete) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
     rights::check(data_dir)?;
     super::sandbox::refuse_as_cluster(data_dir)?;
-    if data_dir.join("cluster.json").exists() {
-        confirm(data_dir, Consent::of(asked.yes))?;
+    if !data_dir.join("cluster.json").exists() {
+        return lifecycle::delete(data_dir, asked.kubeconfig.as_deref());
     }
-    lifecycle::delete(data_dir, asked.kubeconfig.as_deref())
+    let mut kept = Vec::new();
+    let mut remarks = Vec::new();
+    for disk in named_disks::usable(data_dir) {
+        let foreign = disk.foreign_contents()?;
+        if let Some(first) = foreign.first() {
+            remarks.push(format!(
+                "{} keeps the data that no claim of this cluster has used, such as {first}; `stead disk add` gives it to \
+                 another cluster",
+                disk.directory()?.display()
+            ));
+        }
+        kept.extend(foreign);
+    }
+    confirm(data_dir, &kept, Consent::of(asked.yes))?;
+    lifecycle::delete(data_dir, asked.kubeconfig.as_deref())?;
+    remarks.iter().for_each(|remark| tell!("{remark}"));
+    Ok(())
 }
 
-fn confirm(data_dir: &Path, consent: Consent) -> Result<()> {
+fn confirm(data_dir: &Path, kept: &[String], consent: Consent) -> Result<()> {
     let losses = stead_host::xfs_disk::while_mounted(data_dir, || match consent {
-        Consent::OnTerminal => losses(data_dir),
-        Consent::Given | Consent::Unattended => holdings::losses(data_dir, |_| None),
+        Consent::OnTerminal => losses(data_dir, kept),
+        Consent::Given | Consent::Unattended => holdings::losses(data_dir, kept, |_| None),
     });
     warn_of(&format!("This deletes the cluster in {} and, for good:", data_dir.display()), &losses);
     // Such a disk outlives its cluster, so it may have the only data of another one.
     if consent == Consent::Unattended
-        && let Some(disk) = holdings::named_disk_with_data(data_dir)
+        && let Some(disk) = holdings::named_disk_with_data(data_dir, kept)
     {
         bail!(
             "nothing was deleted, because disk {disk} has volumes; --yes erases them, and \
@@ -73,7 +90,7 @@ fn confirm(data_dir: &Path, consent: Consent) -> Result<()> {
     Ok(())
 }
 
-fn losses(data_dir: &Path) -> Vec<String> {
+fn losses(data_dir: &Path, kept: &[String]) -> Vec<String> {
     let is_own = |name: &str| OWN_FILES.contains(&name) || OWN.contains(&name.split('.').next().unwrap_or_default());
     let others = names_in(data_dir)
         .into_iter()
@@ -90,7 +107,7 @@ fn losses(data_dir: &Path) -> Vec<String> {
             claim["name"].as_str()?
         ))
     };
-    others.chain(holdings::losses(data_dir, describe)).collect()
+    others.chain(holdings::losses(data_dir, kept, describe)).collect()
 }
 
 fn names_in(directory: &Path) -> Vec<String> {

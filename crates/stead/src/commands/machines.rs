@@ -161,7 +161,7 @@ pub fn leave(cluster: &Cluster) -> Result<()> {
 }
 
 fn name_what_stays(dir: &std::path::Path) {
-    let losses = stead_host::xfs_disk::while_mounted(dir, || holdings::losses(dir, |_| None));
+    let losses = stead_host::xfs_disk::while_mounted(dir, || holdings::losses(dir, &[], |_| None));
     confirm::warn_of("This data exists only on this machine:", &losses);
 }
 
