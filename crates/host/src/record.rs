@@ -179,6 +179,9 @@ pub struct ShimSpec {
     /// The file with the deadline of a container that has a fence.
     #[serde(default)]
     pub fence: Option<PathBuf>,
+    /// The shim keeps these open. Otherwise the container could detach one, and reach the next file that gets it.
+    #[serde(default)]
+    pub loop_devices: Vec<PathBuf>,
 }
 
 /// `running.json`, written by the shim once the command has started.

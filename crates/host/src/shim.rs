@@ -140,6 +140,7 @@ struct Shim {
     log: Writer,
     /// Keeps the directory open that the log's path refers to.
     _logs: DirFd,
+    _loop_devices: Vec<File>,
     listener: UnixListener,
     clients: Vec<Client>,
 }
@@ -164,6 +165,7 @@ impl Shim {
         let logs = DirFd::open(logs)?;
         let log =
             Writer::open(&Path::new(&logs.path()).join(spec.log.file_name().unwrap_or_default()), spec.log_rotation)?;
+        let loop_devices = spec.loop_devices.iter().map(File::open).collect::<io::Result<_>>()?;
         let _ = fs::remove_file(&spec.socket);
         let listener = UnixListener::bind(&spec.socket)?;
         listener.set_nonblocking(true)?;
@@ -186,6 +188,7 @@ impl Shim {
             is_tty: spec.tty,
             log,
             _logs: logs,
+            _loop_devices: loop_devices,
             listener,
             clients: Vec::new(),
             record,

@@ -112,6 +112,8 @@ impl Host {
         )
         .map_err(create)?;
         self.make_working_dir(key, &root, working_dir, &mut mounts).map_err(create)?;
+        let blocks = devices.iter().filter(|device| device.is_block);
+        let loop_devices = blocks.filter_map(|one| mount::loop_device::with_numbers(one.major, one.minor)).collect();
         if security.privileged {
             let is_free = |node: &DeviceNode| devices.iter().all(|given| given.path != node.path);
             let more: Vec<DeviceNode> = devices::of_machine().into_iter().filter(is_free).collect();
@@ -172,6 +174,7 @@ impl Host {
                 tty: spec.tty,
                 stdin: spec.stdin,
                 stdin_once: spec.stdin_once,
+                loop_devices,
             },
         };
         let published = LogDirectory::of_machine().publish(&record.shim.log, &sandbox.pod(), &key.name, &record.id);

@@ -82,6 +82,12 @@ pub fn attached(path: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(devices.flatten().filter(is_of_path).map(|device| Path::new("/dev").join(device.file_name())).collect())
 }
 
+/// The path of the block device with these numbers, if it is a loop device.
+pub fn with_numbers(major: u32, minor: u32) -> Option<PathBuf> {
+    let device = fs::canonicalize(format!("/sys/dev/block/{major}:{minor}")).ok()?;
+    Some(Path::new("/dev").join(device.file_name()?)).filter(|_| device.join("loop").exists())
+}
+
 /// Detaches the files below a directory. The kernel waits with each until nobody has its device open.
 pub fn detach_below(directory: &Path) -> io::Result<()> {
     attached(directory)?.iter().try_for_each(|device| loop_ioctl(open(device)?.as_fd(), LoopRequest::Detach).map(drop))

@@ -144,6 +144,9 @@ fn v26_a_block_volume_has_its_size_grows_and_is_cloned() {
     create("copy", "dataSource: {kind: PersistentVolumeClaim, name: raw}", &device.replace("/mnt", "/dev"));
     cluster.wait("pod/copy", "condition=Ready");
     cluster.kubectl("exec copy -- head -c 4 /dev/data").says("kept");
+    // A detached device would go to the next volume.
+    cluster.kubectl("exec copy -- losetup -d /dev/data").ok();
+    cluster.kubectl("exec copy -- head -c 4 /dev/data").says("kept");
     has_devices(2);
     cluster.kubectl("delete pod/copy pvc/copy").ok();
     has_devices(1);
