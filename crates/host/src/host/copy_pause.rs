@@ -4,7 +4,7 @@
 //! once. If both die, the next start finds them in a record. If a disk hangs, they go on and the copy fails.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
@@ -18,6 +18,8 @@ use crate::{Host, record};
 
 /// Beside the volumes: the cgroups that are frozen for a copy. The gate lets a node have one pause at a time.
 const RECORD: &str = "pause.frozen";
+/// The init container that Velero adds to a pod. It runs while an agent writes the pod's files from outside.
+const VELERO_WAIT: &str = "restore-wait";
 /// How long pods stay paused for work that makes no progress.
 const STALL_MAX: Duration = Duration::from_secs(30);
 
@@ -112,7 +114,7 @@ impl<'a> CopyPause<'a> {
 impl<'a> NodePause<'a> {
     fn prepare(host: &'a Host, directories: &[PathBuf]) -> io::Result<NodePause<'a>> {
         let _closed = host.gate.close(directories)?;
-        let users = host.users_of(directories)?;
+        let users = host.writers_of(directories)?;
         let groups = users.iter().filter(|user| !host.is_paused(user)).map(|user| host.container_group(user)).collect();
         let mut pause = NodePause { host, users, groups, guard: None, _closed };
         if !pause.groups.is_empty() {
@@ -151,6 +153,28 @@ impl Host {
 
     /// The running containers of pods that have mounted one of these directories or something in it.
     pub(crate) fn users_of(&self, directories: &[PathBuf]) -> io::Result<Vec<ContainerRef>> {
+        self.containers_with_volume(|place| directories.iter().any(|directory| place.starts_with(directory)))
+    }
+
+    /// Those, and the agents through which Velero is restoring files into these directories.
+    fn writers_of(&self, directories: &[PathBuf]) -> io::Result<Vec<ContainerRef>> {
+        let mut writers = self.users_of(directories)?;
+        let pods = self.paths.kubelet().join("pods");
+        let waiting = writers.iter().filter(|user| user.name == VELERO_WAIT);
+        let filled = Vec::from_iter(waiting.map(|user| pods.join(&user.pod)));
+        if filled.is_empty() {
+            return Ok(writers);
+        }
+        let reaches = |place: &Path| filled.iter().any(|pod| pod.starts_with(place) || place.starts_with(pod));
+        for agent in self.containers_with_volume(|place| place.starts_with(&pods) && reaches(place))? {
+            if !writers.contains(&agent) {
+                writers.push(agent);
+            }
+        }
+        Ok(writers)
+    }
+
+    fn containers_with_volume(&self, is_meant: impl Fn(&Path) -> bool) -> io::Result<Vec<ContainerRef>> {
         let state = self.inner.state();
         let running = state.values().filter(|known| known.is_running()).map(|known| known.record.key());
         let mut containers: Vec<ContainerRef> = running.collect();
@@ -158,10 +182,7 @@ impl Host {
         let mut pods = BTreeMap::new();
         for container in &containers {
             if !pods.contains_key(&container.pod) {
-                let uses = self
-                    .volumes_of(&container.pod)?
-                    .values()
-                    .any(|place| directories.iter().any(|directory| place.starts_with(directory)));
+                let uses = self.volumes_of(&container.pod)?.values().any(|place| is_meant(place));
                 pods.insert(container.pod.clone(), uses);
             }
         }
