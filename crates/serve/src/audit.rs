@@ -4,6 +4,7 @@
 //! buffer are dropped, and the server's log says how many.
 
 mod answer;
+pub(crate) mod expectation;
 mod sink;
 
 use std::net::SocketAddr;
@@ -40,12 +41,18 @@ pub struct Audit {
 #[derive(Clone, Copy)]
 pub struct Peer(pub SocketAddr);
 
+impl Options {
+    fn ends_auditing(&self) -> bool {
+        self.policy.as_deref() == Some(Path::new("none"))
+    }
+}
+
 impl Audit {
     /// Without a policy and a path, the flags of the last start that had them count.
     pub fn open_or_resume(given: &Options, data_dir: &Path) -> Result<Option<Arc<Audit>>> {
         let file = data_dir.join(KEPT_FLAGS);
         if given.policy.is_some() || given.path.is_some() {
-            let options = if given.policy.as_deref() == Some(Path::new("none")) { &Options::default() } else { given };
+            let options = if given.ends_auditing() { &Options::default() } else { given };
             let audit = Audit::open(options)?;
             stead_io::files::write_private(&file, &serde_json::to_vec(options)?)?;
             return Ok(audit);

@@ -145,3 +145,20 @@ fn what_the_policy_asks_for_is_written() {
         assert_eq!(cluster.sh("cat log/audit.log").ok().contains("secrets"), is_audited, "{flags}");
     }
 }
+
+#[test]
+fn a_server_that_no_longer_audits_is_a_problem() {
+    let cluster = Cluster::new("audit-lapse");
+    cluster.sh("echo '{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}' > policy").ok();
+    cluster.start("--no-node --audit-policy-file $PWD/policy --audit-log-path $PWD/audit.log").ok();
+    cluster.stead("status --check").ok();
+    cluster.stead("backup all.tar").ok();
+    for accident in ["rm policy", "rm -r data && stead restore all.tar --data-dir data"] {
+        cluster.sh(&format!("stead down --data-dir data && {accident}")).ok();
+        cluster.start("--no-node").ok();
+        cluster.sh("stead status --data-dir data | grep problem").says("the cluster had an audit log");
+    }
+    cluster.stead("down").ok();
+    cluster.start("--no-node --audit-policy-file none").ok();
+    cluster.sh("stead status --data-dir data | grep 'had an audit log'").fails();
+}
