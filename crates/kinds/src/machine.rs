@@ -82,6 +82,15 @@ pub const AFTER_RESTORE: &str = "restored-";
 /// Labels that give a machine more than its own pods need. It gets them when it joins, and cannot set them itself.
 pub const SERVES_INGRESSES: &str = "node-restriction.kubernetes.io/serves-ingresses";
 pub const SHARES_IMAGES: &str = "node-restriction.kubernetes.io/shares-images";
+/// With `false`, a machine takes no part in backups, restores and moves, and so gets the key of no repository.
+/// Machines that lack the label do take part, because those of earlier releases have none.
+pub const TRANSFERS_DATA: &str = "node-restriction.kubernetes.io/transfers-data";
+
+/// Why a machine may take no part in transfers.
+pub fn bar_from_transfers(node: &Object) -> Option<String> {
+    let is_barred = !is_server(node) && node.meta.label(TRANSFERS_DATA) == Some("false");
+    is_barred.then(|| format!("node {} has the label {TRANSFERS_DATA}=false", node.key.name))
+}
 
 pub fn roll_call(snapshot: &Snapshot) -> Option<&str> {
     snapshot.find("namespaces", "", NODE_LEASES)?.meta.annotation(ROLL_CALL)

@@ -139,6 +139,9 @@ pub(crate) fn pass_on(mut from: &UnixStream, mut to: &UnixStream) {
 
 /// A node that is no other machine is looked for on this one.
 async fn connect(server: &Server, node: &str, route: Route) -> Result<Option<UnixStream>> {
+    if let Some(why) = bar_from_transfers(server, node) {
+        anyhow::bail!(why);
+    }
     if let Some(remote) = Remote::find(server, node) {
         let url = remote.url(&format!("{PREFIX}{}", route.name()));
         return pipe::open_if_served(&server.outbound, &remote.peer, &url).await;
@@ -151,6 +154,11 @@ async fn connect(server: &Server, node: &str, route: Route) -> Result<Option<Uni
     Ok(Some(near))
 }
 
+/// Orders and the secrets of volumes are the two ways in which a machine gets the key of a repository.
+fn bar_from_transfers(server: &Server, node: &str) -> Option<String> {
+    stead_kinds::machine::bar_from_transfers(server.plane.head().store.snapshot.find(NODE, "", node)?)
+}
+
 /// A node gets a secret only while one of its own volumes needs it.
 pub fn secret_for(server: &Server, node: &str, volume: &str, what: &str) -> Result<Value, Status> {
     let volumes = of(server)?;
@@ -160,6 +168,9 @@ pub fn secret_for(server: &Server, node: &str, volume: &str, what: &str) -> Resu
         _ => Replicas::of(volume).is_some_and(|replicas| replicas.is_member(node)),
     };
     head.store.snapshot.find(VOLUME, "", volume).filter(is_its).ok_or_else(Status::no_such_path)?;
+    if let Some(why) = bar_from_transfers(server, node).filter(|_| what == REPOSITORY) {
+        return Err(Status::unavailable(why));
+    }
     volumes.secret(volume, what).map_err(|error| Status::unavailable(format!("{error:#}")))
 }
 

@@ -9,8 +9,9 @@ use stead_api::Key;
 use stead_backup_restic::{Access, Run, Spelling, unquoted};
 use stead_cli::flags::{AddRepository, Backup, Repositories};
 use stead_client::Client;
-use stead_control::names::{REPOSITORY, SECRET};
+use stead_control::names::{NODE, REPOSITORY, SECRET};
 use stead_json::{Value, json};
+use stead_kinds::machine::{JOINED, TRANSFERS_DATA};
 use stead_kinds::stead::repository::{BackupRepository, RepositorySpec, RepositoryStatus, SecretReference};
 
 use super::backup;
@@ -92,6 +93,9 @@ fn add(asked: &AddRepository) -> Result<()> {
         tell!("  {name}={}", drawn.as_deref().filter(|_| name == PASSWORD).unwrap_or("…"));
     }
     tell!("\nWithout them nobody can read the backups. The cluster has them in the Secret {namespace}/{secret}.");
+    if client.objects_in(NODE, "")?.iter().any(|node| node["metadata"]["labels"][JOINED].is_string()) {
+        tell!("Each machine can read all backups in it. To bar one: kubectl label node NAME {TRANSFERS_DATA}=false");
+    }
     tell!("To use it:            stead protect sts/NAME --to {name}");
     tell!("If the site is lost:  stead recover --from {} --credentials FILE", stead_client::profile::quoted(url));
     Ok(())

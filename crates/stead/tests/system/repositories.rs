@@ -47,6 +47,23 @@ fn a_retained_volume_that_cannot_be_uploaded_makes_the_backup_incomplete() {
 }
 
 #[test]
+fn a_barred_machine_gets_no_key() {
+    let site = Site::up("barred");
+    let cluster = &site.cluster;
+    site.spread(sets::manifest(cluster, "db", &[]));
+    cluster
+        .sh("on server stead repository add disk local:$PWD/repository --data-dir data")
+        .says("can read all backups");
+    cluster.kubectl("label node far node-restriction.kubernetes.io/transfers-data=false").ok();
+    let backup = "on server stead backup --to disk --data-dir data";
+    refuses(cluster.sh(backup).fails(), "it lacks claim default/data-db-2; node far has the label");
+    refuses(cluster.sh("on server stead backup sts/db --to disk --data-dir data").fails(), "node far has the label");
+    cluster.sh("ls near/repository-cache && ! ls far/repository-cache").ok();
+    cluster.sh("kubectl scale sts db --replicas 2 && kubectl delete pvc data-db-2").ok();
+    cluster.eventually(backup);
+}
+
+#[test]
 fn a_spread_set_goes_into_a_bucket_and_comes_back() {
     let site = Site::up("bucket");
     let cluster = &site.cluster;

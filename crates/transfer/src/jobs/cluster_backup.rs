@@ -11,7 +11,7 @@ use stead_control::facts::state::is_node_ready;
 use stead_control::facts::{cluster, time};
 use stead_control::names::{NODE, VOLUME};
 use stead_json::json;
-use stead_kinds::machine::has_joined;
+use stead_kinds::machine::{bar_from_transfers, has_joined};
 use stead_kinds::persistentvolume::directory::LAST_BACKUP;
 use stead_kinds::persistentvolume::is_reserved_for;
 use stead_planner::point::HOOK_FAILED_AT;
@@ -70,7 +70,7 @@ async fn attempt(
 ) -> Result<ClusterBackup> {
     let cluster = cluster_identity(context).await?;
     let (machines, absent) = connect_all(context).await?;
-    let Preloaded { machines, failed_uploads } = preload(context, access, machines).await?;
+    let Preloaded { machines, mut failed_uploads } = preload(context, access, machines).await?;
     let destination = Destination::Repository { id: access.id.clone(), may_leave_out: true };
     let (moment, failures) = copy_between_hooks(context, &machines, destination).await?;
 
@@ -96,6 +96,9 @@ async fn attempt(
     // Only a machine with data uploads, even if it has only snapshots or orphans.
     if missed.is_empty() && !failed_uploads.is_empty() {
         missed.push("the volumes of a machine".into());
+    }
+    if !missed.is_empty() {
+        failed_uploads.extend(moment.objects.list(NODE, "").filter_map(|node| bar_from_transfers(node)));
     }
     backup.volumes = members.len() as u64;
     backup.is_incomplete = !missed.is_empty();
@@ -131,7 +134,7 @@ async fn connect_all(context: &Context) -> Result<(Vec<Session>, BTreeSet<String
     let mut machines = vec![context.connect(context.own_machine()).await?];
     let mut absent = BTreeSet::new();
     for node in context.objects().list(NODE, "") {
-        if !has_joined(node) || context.origin.nodes.contains(&*node.key.name) {
+        if !has_joined(node) || context.origin.nodes.contains(&*node.key.name) || bar_from_transfers(node).is_some() {
             continue;
         }
         if is_node_ready(&node.view())

@@ -54,7 +54,8 @@ pub fn is_on(view: &View, volume: &Object, node: &Object) -> bool {
 
 /// Whether volumes may be sent to a node.
 pub fn is_open(node: &Object) -> bool {
-    moves::transfers(node) && drain::is_up(node) && !drain::is_cordoned(node)
+    let is_barred = stead_kinds::machine::bar_from_transfers(node).is_some();
+    moves::transfers(node) && !is_barred && drain::is_up(node) && !drain::is_cordoned(node)
 }
 
 impl<'a> Load<'a> {
