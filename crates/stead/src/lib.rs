@@ -14,6 +14,7 @@ use crate::terminal::out;
 
 mod commands;
 mod rootless;
+mod scratch;
 mod server;
 mod signals;
 mod terminal;

@@ -1,14 +1,12 @@
 //! `stead volume import` and `stead volume export`: between a claim that no pod uses and the user's machine.
 
-use std::fs::{self, DirBuilder, File};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::{self, File};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use rustix::fs::{CWD, RenameFlags};
-use rustix::io::Errno;
 use stead_api::Key;
 use stead_cli::flags::{ClaimFiles, Import};
 use stead_control::names::{CLAIM, STORAGE_CLASS};
@@ -20,6 +18,7 @@ use super::kubectl::{Access, Kubectl, finish};
 use super::transfer::Directory;
 use super::workloads::Switch;
 use super::{INCOMPLETE, annotation, archive, checksum, lease, plan, shown, source, text, transfer, workloads};
+use crate::scratch::Scratch;
 use crate::tell;
 use crate::terminal::progress;
 
@@ -155,7 +154,7 @@ fn unpack(name: &str, path: &Path, length: u64, volume: &Directory) -> Result<()
 
 pub fn export(asked: &ClaimFiles) -> Result<()> {
     let path = std::path::absolute(&asked.path)?;
-    ensure!(path.symlink_metadata().is_err(), "{} exists already", path.display());
+    let scratch = Scratch::beside(&path)?;
     let format = Format::of(&path)?;
     let claim = Claim::find(asked)?;
     let name = &*claim.key.name;
@@ -170,28 +169,15 @@ pub fn export(asked: &ClaimFiles) -> Result<()> {
     let blueprint = Blueprint::reader(&claim.cluster, &asked.helpers, name, &Value::Null, &id);
     blueprint.check()?;
 
-    // The result gets its name only when it is complete.
-    let parent = path.parent().context("the path has no directory")?;
-    let scratch = parent.join(format!("stead-export-{id}.partial"));
-    DirBuilder::new().mode(0o700).create(&scratch).with_context(|| parent.display().to_string())?;
-    let outcome = blueprint.start().and_then(|helper| {
-        let volume = helper.directory(name)?;
-        let partial = scratch.join("data");
-        let before = volume.ask("fingerprint")?;
-        format.write(name, &volume, &partial)?;
-        ensure!(volume.ask("fingerprint")? == before, "claim {name} has changed during the export");
-        claim.require_unused()?;
-        match rustix::fs::renameat_with(CWD, &partial, CWD, &path, RenameFlags::NOREPLACE) {
-            // NFS lacks the flag.
-            Err(Errno::INVAL) if !path.exists() => fs::rename(&partial, &path)?,
-            renamed => renamed.with_context(|| path.display().to_string())?,
-        }
-        Ok(File::open(parent)?.sync_all()?)
-    });
-    let removed = stead_io::tree::remove(&scratch);
-    outcome?;
+    let helper = blueprint.start()?;
+    let volume = helper.directory(name)?;
+    let before = volume.ask("fingerprint")?;
+    format.write(name, &volume, &scratch.join("data"))?;
+    ensure!(volume.ask("fingerprint")? == before, "claim {name} has changed during the export");
+    claim.require_unused()?;
+    scratch.finish("data")?;
     tell!("claim {name} is exported to {} and verified", path.display());
-    Ok(removed?)
+    Ok(())
 }
 
 #[derive(PartialEq)]

@@ -15,7 +15,10 @@ use stead_kinds::persistentvolume::directory::is_name;
 
 use super::claim_data::ClaimData;
 use crate::commands::backup::repository::url_in;
+use crate::scratch::Scratch;
 use crate::tell;
+
+const RESULT: &str = "result";
 
 pub fn run(asked: &Backup, source: &Path) -> Result<()> {
     let claim = asked.claim.as_deref().unwrap_or_default();
@@ -36,22 +39,17 @@ pub fn run(asked: &Backup, source: &Path) -> Result<()> {
         ..Restore::default()
     };
     let to = asked.to.as_deref().filter(|to| url_in(to).is_none()).context("--to has to name a directory")?;
-    DirBuilder::new().mode(0o700).create(to).with_context(|| format!("make the new directory {}", to.display()))?;
-    let extract = || {
-        let record = to.join(".record");
-        let data = ClaimData::find(&restore, &Key::new(CLAIM, namespace, name), &record)?;
-        if record.exists() {
-            stead_io::tree::remove(record)?;
-        }
-        let unfinished = to.join(".unfinished");
-        data.read(&unfinished, &paths)?;
-        if stead_io::user::is_mapped() {
-            // Outside, the user could neither read nor remove the files of their subordinate ids.
-            stead_host::program::run("chown -Rh 0:0", std::path::absolute(&unfinished)?)?;
-        }
-        stead_io::files::rename(&unfinished, &to.join(name))
-    };
-    extract().inspect_err(|_| drop(stead_io::tree::remove(to)))?;
+    let scratch = Scratch::beside(to)?;
+    // The record has the cluster's keys, so it is never in the result.
+    let data = ClaimData::find(&restore, &Key::new(CLAIM, namespace, name), &scratch.join("record"))?;
+    DirBuilder::new().mode(0o700).create(scratch.join(RESULT))?;
+    let files = scratch.join(RESULT).join(name);
+    data.read(&files, &paths)?;
+    if stead_io::user::is_mapped() {
+        // Outside, the user could neither read nor remove the files of their subordinate ids.
+        stead_host::program::run("chown -Rh 0:0", files)?;
+    }
+    scratch.finish(RESULT)?;
     tell!("the files are in {}", to.join(name).display());
     Ok(())
 }
