@@ -122,7 +122,7 @@ pub struct Restore {
     /// Print the plan for the application, and change nothing
     #[arg(long, conflicts_with = "yes")]
     pub dry_run: bool,
-    /// Restore the application without asking
+    /// Restore the application, or make the copy, without asking
     #[arg(long)]
     pub yes: bool,
     /// With --yes: agree only to the plan with this id

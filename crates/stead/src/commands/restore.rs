@@ -87,7 +87,10 @@ pub fn run(mut asked: Restore, guard: Guard) -> Result<()> {
         return application::run(&asked, target);
     }
     ensure!(
-        before.is_none() && from.is_none() && !(asked.yes || asked.dry_run || asked.no_undo),
+        before.is_none()
+            && from.is_none()
+            && !(asked.dry_run || asked.no_undo)
+            && (!asked.yes || into_namespace.is_some()),
         "these flags are for an application such as sts/db or ns/shop"
     );
     arguments::resolve(&mut asked.file, &asked.cluster.data_dir);

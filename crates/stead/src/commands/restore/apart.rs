@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use stead_api::Key;
 use stead_backup_format::archive::Contents;
 use stead_client::Client;
@@ -13,13 +13,14 @@ use stead_planner::selection::Objects;
 
 use super::MANAGER;
 use crate::complain;
+use crate::terminal::confirm::Consent;
 
 pub fn is_separation(kind: &str, object: &Value) -> bool {
     kind == NETWORK_POLICY && Separation::of_value("", object).is_some()
 }
 
-/// Says what the copy can still reach, before anything is read or created.
-pub fn announce(client: Client, original: &str, namespace: &str) -> Result<()> {
+/// Says what the copy can still reach, and asks a person, before anything is read or created.
+pub fn confirm(client: Client, original: &str, namespace: &str, consent: Consent) -> Result<()> {
     let source = Party::new(original, None);
     complain!("stead: {}", source.warning());
     if has_others(client, original, namespace)? {
@@ -29,6 +30,7 @@ pub fn announce(client: Client, original: &str, namespace: &str) -> Result<()> {
             source.sandbox_command()
         );
     }
+    ensure!(consent.or_given_by_script().ask("Make this copy all the same?")?, "nothing was changed");
     Ok(())
 }
 

@@ -31,6 +31,7 @@ use crate::commands::catalog::{Catalog, Query};
 use crate::commands::volume::copies;
 use crate::commands::volume::copies::Kind;
 use crate::complain;
+use crate::terminal::confirm::Consent;
 
 /// Other objects refer to these, in this order.
 const FIRST: [&str; 3] = [SERVICE_ACCOUNT, SECRET, CONFIG_MAP];
@@ -48,7 +49,7 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
     if namespace != original {
         let new = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
         client.check_object(NAMESPACE, &new, MANAGER).context("--into-namespace")?;
-        apart::announce(client, original, namespace)?;
+        apart::confirm(client, original, namespace, Consent::of(asked.yes))?;
     }
     let renamed = |backup: &Contents| renaming::renamed(backup, original, namespace);
     let select = |backup: &Contents| Part::select(client, backup, namespace, &labels);
