@@ -19,7 +19,7 @@ pub use controllers::ALL;
 pub use controllers::scheduler::volumes::reaches;
 pub use controllers::storage::backup::retained as retained_backup;
 pub use controllers::storage::backup::{configuration, duties, repository, resumption, stored as stored_backup};
-pub use controllers::storage::volume::directory::is_directory;
+pub use controllers::storage::volume::directory::{PROVISIONED_BY, is_directory};
 pub use controllers::storage::volume::{group_snapshot, snapshot, snapshot_content};
 pub use facts::names;
 pub use facts::namespace_content::Content;

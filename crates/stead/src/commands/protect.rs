@@ -1,5 +1,7 @@
 //! `stead protect`: gives an application or the cluster a schedule of backups, and a StatefulSet a weekly drill.
 
+mod coverage;
+
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -61,6 +63,9 @@ pub fn run(asked: &Protect) -> Result<()> {
     }
     rights::check_api(data_dir)?;
     check_targets(client, &protection)?;
+    if protection.repository.is_some() {
+        coverage::check(client, &protection.target)?;
+    }
     let schedule = write_schedule(asked, &protection)?;
     let name = schedule["metadata"]["name"].as_str().unwrap_or_default();
     let absent = if asked.check.is_some() {
@@ -123,6 +128,7 @@ fn protect_cluster(asked: &Protect, name: &str) -> Result<()> {
         tell!("The first backup has yet to finish.");
     }
     tell!("{name} gets all objects, keys and volumes at {times} (UTC). `stead status` says what survives.");
+    coverage::tell_gaps_of_cluster(client);
     Ok(())
 }
 
