@@ -3,11 +3,12 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use stead_api::Quantity;
+use stead_backup_format::inventory::{Inventory, snapshot_of};
 use stead_cli::flags::{Disks, FoundVolumes};
 use stead_client::{Client, rights};
-use stead_control::names::VOLUME;
+use stead_control::names::{CLAIM, NODE, VOLUME};
 use stead_host::named_disks::{self, Choice, NamedDisk};
 use stead_host::workspace;
 use stead_json::Value;
@@ -58,6 +59,9 @@ fn add(data_dir: &Path, name: &str, directory: &Path, size: Option<&str>, choice
     let disk = NamedDisk::new(data_dir, name)?;
     let is_new = disk.directory().is_err();
     let is_successor = is_new && disk.is_remembered();
+    if is_new {
+        refuse_static_volume(data_dir, directory)?;
+    }
     disk.add(directory, size.map(parse_size).transpose()?, choice)?;
     let mut nodes = workspace::node_names(data_dir);
     nodes.sort();
@@ -100,6 +104,26 @@ fn add(data_dir: &Path, name: &str, directory: &Path, size: Option<&str>, choice
     Ok(())
 }
 
+/// Backups leave out a static volume that contains Stead's own. Only a running server knows the volumes.
+fn refuse_static_volume(data_dir: &Path, directory: &Path) -> Result<()> {
+    let Ok(directory) = directory.canonicalize() else { return Ok(()) };
+    let mut objects = Vec::new();
+    for kind in [VOLUME, CLAIM, NODE] {
+        let Ok(all) = Client::new(data_dir).objects_in(kind, "") else { return Ok(()) };
+        objects.extend(all.into_iter().map(|object| (kind.to_owned(), object)));
+    }
+    for volume in Inventory::of_what_is_there(&snapshot_of(&objects)?, data_dir).volumes {
+        let path = volume.path.as_ref().and_then(|path| path.canonicalize().ok());
+        ensure!(
+            path.is_none_or(|path| !directory.starts_with(path)),
+            "{} is in the volume of {}, which backups would then leave out; name a directory beside that volume",
+            directory.display(),
+            volume.of
+        );
+    }
+    Ok(())
+}
+
 fn list(data_dir: &Path) -> Result<()> {
     let volumes = Client::new(data_dir).get("/api/v1/persistentvolumes").ok();
     let mut table = Table::new(&["disk", "directory", "size", "claimed", "free"]);
@@ -121,8 +145,7 @@ fn list(data_dir: &Path) -> Result<()> {
 fn claimed(data_dir: &Path, disk: &NamedDisk, volumes: &Value) -> Result<u64> {
     let nodes = workspace::node_names(data_dir);
     let items = stead_control::facts::list(&volumes["items"]).iter();
-    let objects =
-        stead_backup_format::inventory::snapshot_of(&Vec::from_iter(items.map(|one| (VOLUME.into(), one.clone()))))?;
+    let objects = snapshot_of(&Vec::from_iter(items.map(|one| (VOLUME.into(), one.clone()))))?;
     let moves = Client::new(data_dir).get("/apis/stead.local/v1/volumemoves").unwrap_or_default();
     let moves = stead_control::facts::list(&moves["items"]).iter().map(Move::of_value);
     let coming: Vec<String> =
