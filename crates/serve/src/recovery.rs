@@ -8,6 +8,7 @@ pub(crate) mod dispute;
 pub mod given_up;
 pub mod renewal;
 pub mod rivals;
+pub(crate) mod shared_storage;
 mod stored;
 pub mod survey;
 pub mod timeline;

@@ -145,6 +145,9 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
     let runtime = new_runtime()?;
     crate::config::node_flags::check_taints_are_kept(options)?;
     let is_imported = dir.join(exported::FILE).exists();
+    if nodes_wanted {
+        recovery::shared_storage::refuse_beside_original(dir)?;
+    }
     let own_etcd = crate::own_etcd::start::start(options, &runtime, &mut |why| {
         starter.tell(why);
         starter.tell("ready");

@@ -37,6 +37,14 @@ fn static_volumes(cluster: &Cluster) {
     let attributes = || cluster.sh("getfattr -Rd -m - ssd | sort").ok();
     let (before, backup) = (attributes(), "backup --volumes --to kept --keep 1 2>&1");
     cluster.stead(backup).says("nas (claim static/files) is left out: it is on the NFS server nas.test");
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    let refusal = cluster.stead("protect sts/db --to disk").fails();
+    assert!(refusal.contains("has not provisioned claim static/data-db-0; `stead protect cluster`"), "{refusal}");
+    let gaps = cluster.stead("protect cluster --to disk").says("The backups lack claim static/files");
+    assert!(!gaps.contains("data-db-0"), "{gaps}");
+    cluster.kubectl("delete backuprepository disk").ok();
+    let refusal = cluster.stead("disk add fast ssd").fails();
+    assert!(refusal.contains("is in the volume of claim static/data-db-0"), "{refusal}");
     let listed = cluster
         .sh("mv kept/* kept/stead-20200101T000000Z.tar.gz; cp kept/* static.tgz; stead backup --verify static.tgz")
         .says("ssd (claim static/data-db-0): 3 files");
@@ -53,6 +61,8 @@ fn static_volumes(cluster: &Cluster) {
 
     write(cluster, "db", "newer");
     cluster.sh("stead restore static.tgz --data-dir other 2>&1").says("ssd has files and stays as it is");
+    let refusal = cluster.sh("stead up --data-dir other --api-port 0").fails();
+    assert!(refusal.contains("the storage of these claims: static/data-db-0, static/files."), "{refusal}");
     has_rows(cluster, "db", "newer");
     cluster.sh("kubectl delete namespace static && rm -r ssd other && stead restore static.tgz --data-dir other && cat ssd/rows").says("first");
 }
