@@ -12,7 +12,11 @@ pub type Result<T> = std::result::Result<T, Error>;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("no cluster runs on {}; start it with `stead up`", data_dir.display())]
-    NotRunning { data_dir: PathBuf, source: io::Error },
+    NotRunning {
+        data_dir: PathBuf,
+        /// `None` if the socket is only missing or closed, which tells a user nothing more.
+        source: Option<io::Error>,
+    },
     /// The caller may not open the socket, and has no kubeconfig that will do.
     #[error(transparent)]
     NoRights(anyhow::Error),

@@ -100,7 +100,8 @@ fn tls_session(access: &Access, host: &str) -> anyhow::Result<ClientConnection> 
 }
 
 fn not_running(data_dir: &Path, deadline: Deadline, source: io::Error) -> Error {
-    deadline.explain(Error::NotRunning { data_dir: data_dir.into(), source })
+    let is_usual = matches!(source.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused);
+    deadline.explain(Error::NotRunning { data_dir: data_dir.into(), source: (!is_usual).then_some(source) })
 }
 
 struct Socket {

@@ -22,6 +22,7 @@ pub mod kubectl;
 pub mod lifecycle;
 pub mod logs;
 pub mod machines;
+pub mod missing;
 pub mod nodes;
 pub mod pages;
 pub mod pause;

@@ -12,7 +12,7 @@ use super::{Cluster, Output, interval};
 pub struct Backup {
     /// Application to back up now, such as sts/db; or the archive to write, compressed if its name ends
     /// with .gz; - is standard output
-    #[arg(value_name = "FILE", value_hint = ValueHint::FilePath, required_unless_present_any = ["to", "verify", "list", "take_over", "drill"])]
+    #[arg(value_name = "WHAT", value_hint = ValueHint::FilePath, required_unless_present_any = ["to", "verify", "list", "take_over", "drill"])]
     pub file: Option<PathBuf>,
     #[command(flatten)]
     pub cluster: Cluster,
@@ -103,7 +103,7 @@ pub struct Repair {
 pub struct Restore {
     /// What to bring back: sts/db, deploy/wiki, pvc/data, ns/shop. Or the archive or repository to make a cluster from;
     /// - is standard input
-    #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]
+    #[arg(value_name = "WHAT", value_hint = ValueHint::FilePath)]
     pub file: PathBuf,
     #[command(flatten)]
     pub cluster: Cluster,

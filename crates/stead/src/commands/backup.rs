@@ -78,7 +78,7 @@ pub fn flags_for(place: &Place) -> Backup {
 }
 
 pub fn url_of(place: &Place) -> Result<String> {
-    let url = arguments::place(&place.name, &place.cluster.data_dir);
+    let url = arguments::repository_url(&place.name, &place.cluster.data_dir).unwrap_or(place.name.clone());
     ensure!(stead_backup_restic::Access::is_url(&url), "{url} is no repository; `stead repository list` shows them");
     Ok(url)
 }
@@ -124,6 +124,10 @@ fn perform(asked: &Backup) -> Result<()> {
         _ if needs_url => bail!("these flags are for a repository: --to s3://BUCKET/PATH or --to local:/DIRECTORY"),
         (_, Some(file), ..) => verify(file),
         (.., Some(directory), _) => {
+            if !directory.exists() && !directory.as_os_str().as_encoded_bytes().contains(&b'/') {
+                let name = directory.display();
+                complain!("stead: there is no repository {name}, so this makes a directory for archives of that name");
+            }
             schedule::repeat(asked, &std::path::absolute(directory)?.display().to_string(), || {
                 schedule::write_and_rotate(asked, directory)
             })
@@ -203,7 +207,9 @@ pub(crate) fn tell_gaps(manifest: &Manifest, paused: Duration) {
 pub fn tell_images(loaded: &std::collections::BTreeSet<String>) {
     if !loaded.is_empty() {
         let images = Vec::from_iter(loaded.iter().cloned()).join(", ");
-        complain!("stead: no registry and no backup has these images, so keep their files: {images}");
+        complain!(
+            "stead: backups have no images, and no registry has these, so keep the files that you loaded: {images}"
+        );
     }
 }
 
@@ -231,6 +237,11 @@ fn write(workspace: &Workspace, prepared: &Prepared, out: &mut dyn Write) -> Res
 }
 
 fn verify(file: &Path) -> Result<()> {
+    ensure!(
+        file == Path::new("-") || file.exists() && !file.is_dir(),
+        "{} is neither a repository nor the file of an archive; `stead backups` lists both",
+        file.display()
+    );
     let mut archive = Archive::open(file, None, None)?;
     during("reading the backup", |_| archive.read_volumes(|_| Ok(None)))?;
     archive.contents.manifest.volumes.iter().for_each(|volume| tell!("{volume}"));

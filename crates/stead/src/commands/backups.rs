@@ -92,7 +92,8 @@ pub fn run(asked: &Backups) -> Result<()> {
     if asked.output.is_some() {
         tell!("{}", serde_json::to_string_pretty(&rows)?);
     } else if rows.is_empty() {
-        complain!("There is no backup of {}; `stead protect` makes them.", target.arguments());
+        let what = if target.is_cluster() { "sts/NAME".into() } else { target.arguments() };
+        complain!("There are no backups; `stead protect {what}` takes them regularly.");
     } else {
         tell!("{}", table(rows).to_string().trim_end());
     }

@@ -20,6 +20,10 @@ pub fn run(asked: &Certificates) -> Result<()> {
         Certificates::Rotate { force, .. } => {
             let late = progress::during("replacing", |_| client.rotate_certificates(*force))?;
             tell!("the cluster has a new CA, and admits no certificate of the old one");
+            tell!(
+                "the keys of tokens, of the front proxy and of etcd are unchanged; if a server's disk or a backup of the \
+                 cluster was stolen, restore your namespaces into a new cluster"
+            );
             for node in late {
                 tell!("node {node} has to join again");
             }

@@ -82,8 +82,8 @@ pub fn run(asked: &Protect) -> Result<()> {
             "Whoever may view the namespace can read these commands, so have them take keys from a Secret of the pod."
         );
     }
-    let times = json!(BackupSpec::of_value(&schedule)?.schedule);
-    tell!("SetBackup {name} backs {set} up at {times} (UTC). `stead status` says what {set} survives.");
+    let times = in_words(&BackupSpec::of_value(&schedule)?.schedule.unwrap_or_default());
+    tell!("SetBackup {name} backs {set} up {times}. `stead status` shows how much each kind of loss would cost.");
     let objects = objects_of(
         &local::read(client, &protection.target.namespace, &[&KINDS[..], &[REPLICA_SET]].concat()).unwrap_or_default(),
         &protection.target,
@@ -92,7 +92,8 @@ pub fn run(asked: &Protect) -> Result<()> {
     super::backup::tell_images(&loaded_images(objects.into_values(), &|_| false));
     if asked.to.is_none() {
         tell!(
-            "These backups share the disks of the volumes. Against a lost machine, name a BackupRepository with --to."
+            "These backups are on the same disks as the data, and are lost with the machine. To keep them elsewhere, \
+             run `stead repository add NAME URL`, and then this command with `--to NAME`."
         );
     }
     Ok(())
@@ -113,23 +114,32 @@ fn protect_cluster(asked: &Protect, name: &str) -> Result<()> {
     );
     let client = Client::new(&asked.cluster.data_dir);
     let path = format!("/apis/stead.local/v1/backuprepositories/{name}");
-    let BackupRepository { spec, status } = BackupRepository::of_value(&client.get(&path)?)?;
+    let BackupRepository { spec, status } = BackupRepository::of_value(&repository(client, name)?)?;
     ensure!(spec.namespaces.is_none(), "{name} is only for some namespaces, whose users may know its password");
     check_repository(client, name, "the cluster")?;
     let mut backups = spec.cluster_backups.unwrap_or_else(protection::of_cluster);
     backups.schedule = asked.schedule.clone().unwrap_or(backups.schedule);
     backups.rules.keep = asked.keep.map(|count| count as usize).or(backups.rules.keep);
-    let times = json!(backups.schedule);
+    let times = in_words(&backups.schedule);
     client.patch(&path, &json!({"spec": Value::from(patch!(RepositorySpec { cluster_backups: Some(backups) }))}))?;
     if status.last_successful_time.is_none() {
         // Times that were missed count once.
         let overdue = patch!(RepositoryStatus { last_schedule_time: Some(jiff::Timestamp::UNIX_EPOCH) });
         client.patch(&format!("{path}/status"), &json!({"status": Value::from(overdue)}))?;
-        tell!("The first backup has yet to finish.");
+        tell!("The first backup starts now; `stead backups` lists it when it is done.");
     }
-    tell!("{name} gets all objects, keys and volumes at {times} (UTC). `stead status` says what survives.");
+    tell!("Stead backs the cluster up to {name} {times}. `stead status` shows how much each kind of loss would cost.");
     coverage::tell_gaps_of_cluster(client);
     Ok(())
+}
+
+/// Knows the schedules that `stead protect` writes by default.
+fn in_words(schedule: &str) -> String {
+    match schedule.split(' ').collect::<Vec<_>>()[..] {
+        ["0", "*", "*", "*", "*"] => "each hour".into(),
+        ["0", hour, "*", "*", "*"] if hour.parse::<u8>().is_ok() => format!("each day at {hour:0>2}:00 UTC"),
+        _ => format!("at {schedule:?} (UTC)"),
+    }
 }
 
 /// The name of the BackupRepository that has this name or this URL.
@@ -139,8 +149,7 @@ pub fn repository_named(client: Client, place: &str) -> Result<String> {
     }
     let all = client.objects_in(REPOSITORY, "").unwrap_or_default();
     let found = all.iter().find(|one| RepositorySpec::of_value(one).is_ok_and(|spec| spec.url == place));
-    let found =
-        found.context("--to takes the name of a BackupRepository; `stead repository add NAME URL` makes one")?;
+    let found = found.context("--to takes the name of a repository; `stead repository add NAME URL` makes one")?;
     Ok(Target::of(found).name)
 }
 
@@ -202,8 +211,8 @@ fn start_first_backup(data_dir: &Path, protection: &Protection, schedule: &Value
     }
     let first = Client::new(data_dir).create(&protection.collection(), &protection.first_backup(schedule))?;
     let first = first["metadata"]["name"].as_str().unwrap_or_default();
-    let drill = if has_drills { " and to pass its drill" } else { "" };
-    tell!("SetBackup {first} is the first backup. It has yet to finish{drill}, and stays until you delete it.");
+    let drill = if has_drills { ", and a drill then tries to restore it" } else { "" };
+    tell!("SetBackup {first} is the first backup. It starts now{drill}. No schedule removes it.");
     Ok(())
 }
 
@@ -263,7 +272,8 @@ pub fn application_objects(client: Client, target: &Target) -> Result<Objects> {
 }
 
 fn check_set(client: Client, namespace: &str, set: &str) -> Result<()> {
-    let spec = &client.get(&format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{set}"))?["spec"];
+    let found = client.get(&format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{set}"));
+    let spec = &found.map_err(|error| super::missing::with_namespace(client, error, namespace, set))?["spec"];
     let mut volumes = spec["template"]["spec"]["volumes"].as_array().into_iter().flatten();
     ensure!(
         spec["volumeClaimTemplates"][0].is_object() || volumes.any(|one| one["persistentVolumeClaim"].is_object()),
@@ -272,10 +282,15 @@ fn check_set(client: Client, namespace: &str, set: &str) -> Result<()> {
     Ok(())
 }
 
+fn repository(client: Client, name: &str) -> Result<Value> {
+    let found = client.object(&Key::new(REPOSITORY, "", name))?;
+    found.with_context(|| format!("repository {name:?} not found; `stead repository add {name} URL` makes it"))
+}
+
 fn check_repository(client: Client, name: &str, namespace: &str) -> Result<()> {
-    let repository = match client.get(&format!("/apis/stead.local/v1/backuprepositories/{name}")) {
+    let repository = match repository(client, name) {
         // A tenant may use a repository without seeing it.
-        Err(error) if error.code() == Some(403) => return Ok(()),
+        Err(error) if error.downcast_ref().and_then(stead_client::Error::code) == Some(403) => return Ok(()),
         found => found?,
     };
     if let Some(why) = RepositoryStatus::of_value(&repository).open_error {

@@ -63,6 +63,8 @@ fn add(asked: &AddRepository) -> Result<()> {
     let AddRepository { name, url, .. } = asked;
     let client = Client::new(&asked.cluster.data_dir);
     let mut keys = keys_in(asked.credentials.as_deref())?;
+    // The environment may have the keys of some other bucket.
+    keys.retain(|name, _| url.starts_with("s3:") || name == PASSWORD);
     let mut drawn = None;
     let spec = if let Some(known) = client.object(&Key::new(REPOSITORY, "", name))? {
         let BackupRepository { spec, status } = BackupRepository::of_value(&known)?;

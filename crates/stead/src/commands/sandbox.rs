@@ -98,7 +98,7 @@ fn create(asked: &CreateSandbox) -> Result<()> {
     }
     tell!("Sandbox {name} has {} from {origin}, and its pods are starting.", target.arguments());
     tell!("To use it:       kubectl --context {context} get pods");
-    tell!("If they do not:  stead status{place}");
+    tell!("If a pod fails:  stead status{place}");
     tell!("To delete it:    stead sandbox delete {name}{}", profile::place(parent));
     Ok(())
 }

@@ -243,7 +243,10 @@ fn backup_lines(own: &Status) -> Vec<String> {
     let shown = |time: Option<Timestamp>| time.map_or("never".into(), |time| time.to_string());
     for one in &own.backups {
         let name = if one.namespace.is_empty() { one.name.clone() } else { format!("{}/{}", one.namespace, one.name) };
-        lines.push(format!("backups   {name}: last success {}", shown(one.last_success)));
+        // The first backup of `stead protect` is not one of its schedule.
+        let is_new = one.last_success.is_none() && one.trouble.is_none();
+        let remark = if is_new { " (the schedule is new; `stead backups` lists other backups)" } else { "" };
+        lines.push(format!("backups   {name}: last success {}{remark}", shown(one.last_success)));
         lines.extend(one.trouble.as_deref().map(|why| format!("problem   {name}: {why}")));
         if let Some(drills) = &one.drills {
             let seen = if drills.lacks_check { "started" } else { "proven" };

@@ -107,6 +107,12 @@ fn measure(data_dir: &Path, node: &str) -> Result<BTreeMap<String, u64>> {
 /// The move goes on if this command is interrupted.
 fn move_claim(data_dir: &Path, namespace: &str, claim: &str, to: &str) -> Result<()> {
     let client = Client::new(data_dir);
+    let found = client.get(&format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims/{claim}"));
+    if let Err(error) = found
+        && error.code() == Some(404)
+    {
+        return Err(super::missing::with_namespace(client, error, namespace, claim));
+    }
     let spec = MoveSpec { namespace: namespace.into(), claim: claim.into(), to: Some(to.into()), rebalance: false };
     let object = spec.object(json!({"generateName": "move-"}));
     let begin = Instant::now();

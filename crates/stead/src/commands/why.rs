@@ -11,6 +11,7 @@ use stead_client::routes::findings::{Explanation, Finding};
 use stead_client::{Client, kubeconfig};
 use stead_planner::target::Target;
 
+use super::missing;
 use crate::tell;
 
 /// The pods of a workload mostly have the same finding.
@@ -62,14 +63,17 @@ pub fn why(asked: &Why) -> Result<()> {
     let (kind, name) = object.split_once('/').with_context(|| format!("name the kind, too: stead why pod/{object}"))?;
     let namespace = asked.namespace.clone().or_else(|| Some(kubeconfig::access::find(None, data_dir).ok()?.namespace));
     let namespace = namespace.as_deref().unwrap_or("default");
-    let mut answer = Client::new(data_dir).explain(kind, namespace, name)?;
+    let client = Client::new(data_dir);
+    let mut answer = client
+        .explain(kind, namespace, name)
+        .map_err(|error| missing::with_namespace(client, error, namespace, name))?;
     for list in [&mut answer.items, &mut answer.notes] {
         for index in shown(list) {
             log::attach(data_dir, &mut list[index]);
         }
     }
     // The user may not see backups, and a drill may end at any moment.
-    answer.notes.extend(drills::notes(Client::new(data_dir), &Target::new(kind, namespace, name)).unwrap_or_default());
+    answer.notes.extend(drills::notes(client, &Target::new(kind, namespace, name)).unwrap_or_default());
     super::doctor::paths::warn_of_known(data_dir);
     match asked.output {
         Some(_) => tell!("{:#}", stead_json::to_value(&answer)?),

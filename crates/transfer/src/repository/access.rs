@@ -146,11 +146,16 @@ impl BucketAccess {
             metadata_service.iter().all(|url| url.starts_with("http://")),
             "AWS_EC2_METADATA_SERVICE_ENDPOINT has to begin with http://"
         );
-        let key = |name: &str| match metadata_service {
+        let key = |name: &str| {
+            match metadata_service {
             Some(_) => Ok(String::new()),
             None => optional(name).with_context(|| {
-                format!("{name} is not set; STEAD_BUCKET_CREDENTIALS=instance uses the machine's role")
+                format!(
+                    "{name} is not set; put the bucket's keys into the file of --credentials, as AWS_ACCESS_KEY_ID=… and \
+                     AWS_SECRET_ACCESS_KEY=…, or STEAD_BUCKET_CREDENTIALS=instance for the role of an EC2 machine"
+                )
             }),
+        }
         };
         Ok(BucketAccess {
             endpoint,

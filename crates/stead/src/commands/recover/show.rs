@@ -6,6 +6,7 @@ use stead_recovery::plan::{Plan, Wishes};
 use stead_recovery::step::Step;
 
 use super::Look;
+use crate::commands::status::safety::span;
 use crate::tell;
 use crate::terminal::confirm;
 
@@ -44,8 +45,7 @@ pub fn findings(Look { found, catalog, .. }: &Look) {
 
 fn with_age(saved: Option<&Saved>) -> String {
     let Some(saved) = saved else { return "none was found".into() };
-    let minutes = stead_io::clock::now().duration_since(saved.time).as_mins();
-    format!("{saved}, {} h {} min old", minutes / 60, minutes % 60)
+    format!("{saved}, {} old", span(stead_io::clock::now().duration_since(saved.time)))
 }
 
 pub fn plan(plan: &Plan) {

@@ -30,11 +30,24 @@ pub fn resembles_target(argument: &Path) -> Option<&str> {
     (!has_extension && (target.has_built_in_kind() || !argument.parent()?.exists())).then_some(text)
 }
 
-/// The URL of the BackupRepository with this name. A file of that name goes first, and any other word stays.
+/// The URL of the BackupRepository with this name.
+pub fn repository_url(name: &str, data_dir: &Path) -> Option<String> {
+    if !stead_api::names::dns1123_subdomain(name).is_empty() {
+        return None;
+    }
+    let object = Client::new(data_dir).object(&Key::new(REPOSITORY, "", name)).ok()??;
+    Some(RepositorySpec::of_value(&object).ok()?.url)
+}
+
+/// The same, but a file of that name goes first, and any other word stays.
 pub fn place(word: &str, data_dir: &Path) -> String {
-    let is_name = stead_api::names::dns1123_subdomain(word).is_empty() && !Path::new(word).exists();
-    let find = || RepositorySpec::of_value(&Client::new(data_dir).object(&Key::new(REPOSITORY, "", word)).ok()??).ok();
-    is_name.then(find).flatten().map_or_else(|| word.to_owned(), |spec| spec.url)
+    match repository_url(word, data_dir) {
+        Some(url) if Path::new(word).exists() => {
+            crate::complain!("stead: this uses ./{word}, which exists; for the repository {word}, write {url}");
+            word.to_owned()
+        }
+        url => url.unwrap_or(word.to_owned()),
+    }
 }
 
 pub fn resolve(path: &mut PathBuf, data_dir: &Path) {

@@ -76,7 +76,7 @@ fn fullest(subject: &Subject, now: Timestamp) -> Option<String> {
 }
 
 /// Rounded up, so that a loss is never understated.
-pub(super) fn span(length: SignedDuration) -> String {
+pub fn span(length: SignedDuration) -> String {
     match length.as_secs().max(1).unsigned_abs().div_ceil(60) {
         minutes @ ..120 => format!("{minutes} min"),
         minutes @ ..2880 => format!("{} h", minutes.div_ceil(60)),

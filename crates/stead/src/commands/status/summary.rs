@@ -19,6 +19,7 @@ use crate::commands::{pause, why};
 
 const ROWS_MAX: usize = 15;
 const STEPS_MAX: usize = 3;
+const MAY_SURVIVE: &str = "may survive";
 const HEADERS: [&str; 8] = ["NAMESPACE", "NAME", "READY", "FULL", "IF DELETED", "MACHINE LOST", "SITE LOST", "DRILL"];
 
 pub(super) fn picture(client: Client, own: &Status, width: usize) -> Result<Picture> {
@@ -49,6 +50,7 @@ pub(super) fn picture(client: Client, own: &Status, width: usize) -> Result<Pict
     }
     notes.extend(claims_by_state.iter().map(|(state, claims)| format!("claim {}: {state}", claims.join(", "))));
     let subjects = client.safety()?.items;
+    notes.extend(first_backups(own, &subjects));
     let steps =
         Vec::from_iter(subjects.iter().filter_map(|subject| subject.steps.first()).map(|step| step.command.clone()));
     for (header, items) in
@@ -69,9 +71,27 @@ pub(super) fn picture(client: Client, own: &Status, width: usize) -> Result<Pict
             std::collections::BTreeSet::from_iter(steps).iter().take(STEPS_MAX).map(|step| format!("  {step}")),
         );
     }
-    lines.extend([String::new(), "`stead status --details` shows each pod, backup and machine.".into()]);
+    let doubts = if rows.iter().flatten().any(|cell| cell == MAY_SURVIVE) {
+        ", and what \"may survive\" depends on"
+    } else {
+        ""
+    };
+    lines.extend([String::new(), format!("`stead status --details` shows each pod, backup and machine{doubts}.")]);
     let lines = Vec::from_iter(lines.iter().map(|line| line.replace(char::is_control, " ")));
     Ok(Picture { text: lines.join("\n"), problems: problems.len() })
+}
+
+/// Explains "loses all" right after `stead protect`, when there is no further step to advise.
+fn first_backups(own: &Status, subjects: &[Subject]) -> Vec<String> {
+    let lacks_copy = |subject: &&Subject| subject.verdicts.iter().all(|verdict| verdict.as_of.is_none());
+    let namespaces = Vec::from_iter(subjects.iter().filter(lacks_copy).map(|subject| &subject.namespace));
+    let mut notes = Vec::new();
+    for schedule in own.backups.iter().filter(|one| one.last_success.is_none() && one.trouble.is_none()) {
+        if namespaces.iter().any(|namespace| schedule.namespace.is_empty() || **namespace == schedule.namespace) {
+            notes.push(format!("the schedule {} has not finished a backup yet", schedule.name));
+        }
+    }
+    notes
 }
 
 fn verdict(problems: &[String]) -> String {
@@ -169,7 +189,7 @@ fn loss(parts: &[&Subject], hazard: Hazard, now: Timestamp) -> String {
     let Some(worst) = verdicts.min_by_key(|verdict| (verdict.outcome, verdict.as_of)) else { return "-".into() };
     match (worst.outcome, worst.as_of) {
         (Outcome::Lost, _) => "loses all".into(),
-        (Outcome::Depends, _) => "may survive".into(),
+        (Outcome::Depends, _) => MAY_SURVIVE.into(),
         (Outcome::Waits, _) => "waits".into(),
         (_, Some(time)) => format!("loses {}", span(now.duration_since(time))),
         (_, None) => "survives".into(),
