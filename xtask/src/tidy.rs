@@ -46,6 +46,7 @@ const SERVE_ORDER: &[&str] = &[
     "node",
     "fills",
     "sightings",
+    "audit_lapse",
     "proxies",
     "outbound",
     "remote_effects",

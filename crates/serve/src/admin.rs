@@ -158,7 +158,7 @@ fn notes(server: &Server) -> Vec<(&'static str, String)> {
         .chain(compaction)
         .chain(rotation)
         .chain(oidc)
-        .chain(crate::audit::expectation::lapse(server).map(|text| ("audit", text)))
+        .chain(crate::audit_lapse::note(server).map(|text| ("audit", text)))
         .collect()
 }
 

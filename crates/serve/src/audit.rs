@@ -4,7 +4,6 @@
 //! buffer are dropped, and the server's log says how many.
 
 mod answer;
-pub(crate) mod expectation;
 mod sink;
 
 use std::net::SocketAddr;
@@ -26,7 +25,7 @@ use stead_json::{Value, json};
 pub use sink::Options;
 
 /// In the data directory. No backup has it, because another machine would lack the policy.
-const KEPT_FLAGS: &str = "audit.json";
+pub(crate) const KEPT_FLAGS: &str = "audit.json";
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 /// The maximum length of a client's Audit-ID.
 const ID_BYTES_MAX: usize = 64;
@@ -42,7 +41,7 @@ pub struct Audit {
 pub struct Peer(pub SocketAddr);
 
 impl Options {
-    fn ends_auditing(&self) -> bool {
+    pub(crate) fn ends_auditing(&self) -> bool {
         self.policy.as_deref() == Some(Path::new("none"))
     }
 }

@@ -8,6 +8,7 @@ pub mod admin;
 pub mod alerts;
 pub mod api_client;
 pub mod audit;
+mod audit_lapse;
 pub mod auth;
 pub mod bodies;
 pub mod config;

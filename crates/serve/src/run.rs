@@ -199,7 +199,7 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
     };
     runtime.block_on(crate::machines::restored::begin_roll_call(&server, dir, is_imported))?;
     runtime.block_on(recovery::renewal::renew_if_copied(&server, &config, dir))?;
-    runtime.block_on(crate::audit::expectation::record(&server, &options.audit, dir));
+    runtime.block_on(crate::audit_lapse::record(&server, &options.audit, dir));
     let site = runtime.block_on(options.site.apply(&server, &config, &pki))?;
     let _ = server.admin.settings.set(settings::in_force(&Options { site, ..options.clone() }, &config));
     crate::auth::oidc::start(&server, &config, runtime.handle())?;

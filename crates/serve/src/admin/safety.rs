@@ -1,6 +1,6 @@
 //! `/-/safety?namespace=…`: what the sets and claims survive, for users who may list them and their backups.
-//! With `by=application`, the claims of a Deployment or of a custom resource are one item. With `fresh=true`, a user who
-//! may list repositories gets a new look into them.
+//! With `by=application`, the claims of a Deployment or of a custom resource are one item. With `fresh=true`, a user
+//! who may list repositories gets a new look into them.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,8 +5,8 @@ use std::path::Path;
 use stead_control::facts::cluster;
 use stead_json::json;
 
-use super::{KEPT_FLAGS, Options};
 use crate::Server;
+use crate::audit::{KEPT_FLAGS, Options};
 
 /// On `kube-system`, so that backups and the other servers have it.
 const AUDITED: &str = "stead.local/audited";
@@ -32,7 +32,7 @@ pub(crate) async fn record(server: &Server, given: &Options, data_dir: &Path) {
     }
 }
 
-pub(crate) fn lapse(server: &Server) -> Option<String> {
+pub(crate) fn note(server: &Server) -> Option<String> {
     let text = "the cluster had an audit log, but this server writes none, because it has no policy or cannot open it \
         or the log; start it with --audit-policy-file FILE --audit-log-path FILE, or with --audit-policy-file none";
     (server.role.is_server() && server.audit.is_none() && is_expected(server)).then(|| text.into())
