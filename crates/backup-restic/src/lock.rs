@@ -47,6 +47,9 @@ pub struct LockFile {
     /// The boot and the PID namespace in which `pid` counts. Machines and containers can share a host name.
     #[serde(default)]
     pub stead_scope: Option<String>,
+    /// The first `time`, which each refresh replaces.
+    #[serde(default)]
+    pub stead_taken: Option<Timestamp>,
 }
 
 impl LockFile {
@@ -60,6 +63,7 @@ impl LockFile {
             username: "stead".into(),
             pid: std::process::id().cast_signed(),
             stead_scope: Some(format!("{} {}", boot.trim(), namespace.display())),
+            stead_taken: Some(Timestamp::now()),
         }
     }
 
@@ -185,6 +189,8 @@ impl Held {
 struct Survey {
     /// A lock that is in the way, in words.
     obstacle: Option<String>,
+    /// For how long the oldest of those has been held.
+    obstacle_age: Duration,
     stale: Vec<Id>,
 }
 
@@ -198,7 +204,9 @@ impl Survey {
         {
             match opened.cipher.decode::<LockFile>(bytes) {
                 Some(other) if other.is_stale(&own) => survey.stale.push(*id),
-                Some(LockFile { exclusive, pid, hostname, time, .. }) if exclusive || own.exclusive => {
+                Some(LockFile { exclusive, pid, hostname, time, stead_taken, .. }) if exclusive || own.exclusive => {
+                    let age = own.time.duration_since(stead_taken.unwrap_or(time)).try_into().unwrap_or_default();
+                    survey.obstacle_age = survey.obstacle_age.max(age);
                     survey.obstacle =
                         Some(format!("the lock of process {pid} on {hostname:?}, refreshed at {time:.0}"));
                 }
@@ -217,8 +225,10 @@ impl Survey {
 pub fn wait_until_free(opened: &Opened, sharing: Sharing, patience: Duration) -> Result<()> {
     let begun = Instant::now();
     let mut is_told = false;
-    while let Some(obstacle) = Survey::of(opened, sharing, None)?.obstacle {
-        if begun.elapsed() >= patience {
+    while let Survey { obstacle: Some(obstacle), obstacle_age, .. } = Survey::of(opened, sharing, None)? {
+        // Each backup ends with a pruning. If each waited behind one long upload, the backups would queue behind them.
+        let is_behind_long_task = sharing == Sharing::Exclusive && obstacle_age >= patience;
+        if begun.elapsed() >= patience || is_behind_long_task {
             return Err(Kind::Locked.error(format!("gave up waiting for {obstacle}")));
         }
         if begun.elapsed() > TELL_AFTER && !is_told {
@@ -267,6 +277,17 @@ mod tests {
         assert!(lock.held().confirm(after(25)).is_ok());
         assert_eq!(fixture.sh("ls repository/locks | wc -l; rm repository/locks/*"), "1\n");
         assert!(lock.held().refresh(after(12)).is_err() && lock.confirm().is_err());
+    }
+
+    #[test]
+    fn a_pruning_does_not_wait_behind_a_long_task() {
+        let fixture = Fixture::new();
+        let opened = fixture.opened();
+        let taken = Some(Timestamp::now() - SignedDuration::from_hours(2));
+        let long = LockFile { stead_taken: taken, ..LockFile::own(Sharing::Shared) };
+        opened.backend.add(LOCKS, opened.cipher.encode(&long).unwrap()).unwrap();
+        let refusal = wait_until_free(&opened, Sharing::Exclusive, Duration::from_secs(3600)).unwrap_err();
+        assert_eq!(Kind::of(&refusal), Kind::Locked);
     }
 
     #[test]
