@@ -17,6 +17,7 @@ mod chunks;
 mod cipher;
 mod commit;
 mod drills;
+mod examine;
 mod extract;
 mod failure;
 mod index;

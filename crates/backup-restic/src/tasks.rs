@@ -18,10 +18,10 @@ use crate::audit::Audit;
 use crate::backend::cache::Cache;
 use crate::catalog::Snapshots;
 use crate::failure::{Failure, Kind};
-use crate::index::{Index, State};
+use crate::index::{CORRUPT_PACKS, Index, State};
 use crate::lock::{self, Lock, Sharing};
 use crate::open::Opened;
-use crate::{Backup, LiveVolume, Source, check, commit, drills, machines, preload, prune, restore, restores};
+use crate::{Backup, LiveVolume, Source, check, commit, drills, examine, machines, preload, prune, restore, restores};
 
 /// How long a task waits for a lock, unless it names its own time.
 pub const LOCK_WAIT: Duration = Duration::from_secs(6 * 3600);
@@ -92,20 +92,30 @@ pub enum Task {
         part: u32,
         parts: u32,
     },
+    /// The same without reading data back, and only for the backups that may have changed since the last time.
+    Examine,
+    /// Gives the damage of those members that cannot be restored, by their names.
+    ExamineMembers {
+        backup: String,
+        members: Vec<String>,
+    },
 }
 
 pub(crate) fn perform(access: &Access, task: Task, meter: &Arc<Meter>) -> Result<Value> {
     let may_create = matches!(task, Task::Open { may_create: true }) && access.mode != Mode::ReadOnly;
     let opened = &Opened::new(access, may_create, meter)?;
-    if let Some(cache) = access.cache.as_ref().and_then(|all| Cache::of(all, &opened.id)) {
+    let cache = access.cache.as_ref().and_then(|all| Cache::of(all, &opened.id));
+    let memo_file = cache.as_ref().map(Cache::memo_file);
+    if let Some(cache) = cache {
         match task {
             // These prove what the storage has. What a check finds rotten must not live on in the cache.
-            Task::Restore { .. } | Task::Extract { .. } => {}
+            Task::Restore { .. } | Task::Extract { .. } | Task::ExamineMembers { .. } => {}
+            Task::Examine if !opened.backend.list(CORRUPT_PACKS)?.is_empty() => {}
             Task::Check { .. } => cache.clear(),
             _ => opened.backend.read_through(cache),
         }
     }
-    let outcome = perform_in(opened, access, task);
+    let outcome = perform_in(opened, access, task, memo_file.as_deref());
     let corrupt_data = outcome.as_ref().err().and_then(|error| Failure::of(error).corrupt_data);
     if let Some(id) = corrupt_data.filter(|_| access.mode != Mode::ReadOnly) {
         // The first error is the one to report.
@@ -114,7 +124,7 @@ pub(crate) fn perform(access: &Access, task: Task, meter: &Arc<Meter>) -> Result
     outcome
 }
 
-fn perform_in(opened: &Opened, access: &Access, task: Task) -> Result<Value> {
+fn perform_in(opened: &Opened, access: &Access, task: Task, memo_file: Option<&Path>) -> Result<Value> {
     let meter = &opened.meter;
     let lock_to_write = || match access.mode {
         Mode::ReadOnly => Err(Kind::Refused.error("it is read-only for this cluster")),
@@ -188,6 +198,11 @@ fn perform_in(opened: &Opened, access: &Access, task: Task) -> Result<Value> {
             let listed = Snapshots::read(opened)?.backups();
             report.damaged.retain(|damaged| listed.iter().any(|backup| backup.id == damaged.id));
             return Ok(json!(report));
+        }
+        Task::Examine => return Ok(json!(examine::examine(opened, memo_file)?)),
+        Task::ExamineMembers { backup, members } => {
+            let _lock = lock_to_read()?;
+            return Ok(json!(examine::damaged_members(opened, &backup, &members)?));
         }
     }
     Ok(Value::Null)

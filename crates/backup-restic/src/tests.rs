@@ -117,6 +117,10 @@ impl Fixture {
             .collect()
     }
 
+    fn examined(&self) -> Vec<String> {
+        self.run::<Report>(Task::Examine).unwrap().damaged.into_iter().map(|backup| backup.id).collect()
+    }
+
     fn prune(&self, forgotten: &[&String]) -> Result<()> {
         self.run(Task::Prune {
             forgotten: forgotten.iter().map(|id| id.to_string()).collect(),
@@ -300,4 +304,25 @@ fn no_backup_builds_on_data_that_a_restore_has_found_corrupt() {
     assert_eq!(Kind::of(&fixture.restore(&first).unwrap_err()), Kind::Damaged);
     fixture.restore(&fixture.back_up("db")).unwrap();
     fixture.restore(&first).unwrap();
+}
+
+#[test]
+fn an_examination_notices_lost_files_and_noted_packs() {
+    let fixture = Fixture::new();
+    fixture.sh("head -c 300000 /dev/urandom > volume/first");
+    let old = fixture.back_up("db");
+    assert!(fixture.examined().is_empty());
+    fixture.sh("head -c 900000 /dev/urandom > volume/second");
+    let new = fixture.back_up("db");
+    assert!(fixture.examined().is_empty());
+    let largest = fixture.sh("ls -S repository/data/*/* | head -1");
+    for (path, lost) in [(largest.trim(), vec![&new]), ("repository/index", vec![&old, &new])] {
+        fixture.sh(&format!("mv {path} aside"));
+        assert_eq!(Vec::from_iter(&fixture.examined()), lost);
+        fixture.sh(&format!("mv --no-target-directory aside {path}"));
+        assert!(fixture.examined().is_empty());
+    }
+    fixture.sh(&format!("printf rotten | dd of={} seek=1 conv=notrunc", largest.trim()));
+    assert!(fixture.examined().is_empty());
+    assert_eq!([fixture.damaged(), fixture.examined()], [[new.clone()], [new]]);
 }

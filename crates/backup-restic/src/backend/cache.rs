@@ -36,6 +36,11 @@ impl Cache {
         is_own.then(|| Cache { root: all.join(repository), copies: Mutex::default() })
     }
 
+    /// The place for what the last examination has found.
+    pub fn memo_file(&self) -> PathBuf {
+        self.root.join("examined.json")
+    }
+
     pub fn clear(&self) {
         let _ = stead_io::tree::remove(&self.root);
     }
