@@ -78,7 +78,7 @@ impl fmt::Display for PassedOver<'_> {
         let PassedOver { point, application, why } = self;
         let age = if *why == Doubt::OfEarlierClaim { "older" } else { "newer" };
         write!(f, "{} also has the {age} {point} of {:.0}, {why}", application.arguments(), point.time)?;
-        match &point.damage {
+        match point.any_damage().filter(|_| matches!(why, Doubt::Damaged | Doubt::LacksReplicas)) {
             Some(damage) => write!(f, ": {damage}"),
             None => write!(f, "; `stead restore {} --backup {}` takes that", application.arguments(), point.id),
         }
@@ -157,7 +157,7 @@ impl Member<'_, '_> {
     }
 
     fn is_saved(&self) -> bool {
-        self.holders.iter().any(|point| point.damage.is_none() && self.is_in(point))
+        self.holders.iter().any(|point| !point.is_damaged_for(self.name) && self.is_in(point))
     }
 }
 
@@ -175,7 +175,7 @@ struct Flaws {
 impl Flaws {
     fn of(point: &Point, group: &[Member], together: &[&Member]) -> Flaws {
         Flaws {
-            is_damaged: point.damage.is_some(),
+            is_damaged: group.iter().any(|member| point.is_damaged_for(member.name)),
             lacking_of_pod: group.iter().filter(|member| !member.is_in(point)).count(),
             has_failed_drill: point.has_failed_drill(),
             is_given_up: group.iter().any(|member| member.claim.history.gives_up(point.time)),
@@ -226,7 +226,7 @@ impl<'a> Plan<'a> {
         let mut points: Vec<&Point> = wanted().flat_map(|member| member.holders.iter().copied()).collect();
         points.sort_by_key(|point| Reverse(point.time));
         let is_own = |point: &Point| wanted().any(|member| member.is_in(point));
-        let usable = points.iter().copied().filter(|point| point.damage.is_none() && is_own(point));
+        let usable = points.iter().copied().filter(|point| !flaws(point).is_damaged && is_own(point));
         let chosen = usable.min_by_key(|point| flaws(point));
         for member in group {
             if let Some(point) = chosen.filter(|point| member.is_in(point)) {

@@ -50,6 +50,8 @@ pub struct Point {
     pub was_checked: bool,
     /// Why it cannot be restored.
     pub damage: Option<String>,
+    /// The same for single claims that it holds.
+    pub damaged_claims: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -79,8 +81,10 @@ pub enum Place {
     /// An archive or a repository that may be on the volume's own disk.
     #[default]
     Unknown,
-    /// A repository that only a command has named, or that does not answer. It may have lost the backup.
+    /// A repository that no object names. It may have lost the backup.
     Unwatched,
+    /// A repository that does not answer.
+    Silent,
     /// A bucket in the network of the cluster's machines.
     NearbyBucket,
     Bucket,
@@ -108,7 +112,9 @@ impl Place {
             (Place::Bucket | Place::NearbyBucket, _) | (Place::Disk | Place::Unknown, Loss::Namespace) => {
                 Fate::Survives
             }
-            (Place::Unknown | Place::Unwatched, _) | (Place::Namespace, Loss::Namespace) => Fate::MaySurvive,
+            (Place::Unknown | Place::Unwatched | Place::Silent, _) | (Place::Namespace, Loss::Namespace) => {
+                Fate::MaySurvive
+            }
             (Place::Namespace | Place::Disk, _) => Fate::Lost,
         }
     }
@@ -219,8 +225,19 @@ impl Point {
         self.drill == Some(DrillResult::Failed)
     }
 
+    pub fn is_damaged_for(&self, claim: &str) -> bool {
+        self.damage.is_some() || self.damaged_claims.contains_key(claim)
+    }
+
+    /// Why it, or some claim in it, cannot be restored.
+    pub fn any_damage(&self) -> Option<&String> {
+        self.damage.as_ref().or(self.damaged_claims.values().next())
+    }
+
     pub fn lacks(&self, claim: &str) -> bool {
-        self.lacking.contains(claim) || self.is_fragment && !self.held.contains_key(claim)
+        self.lacking.contains(claim)
+            || self.damaged_claims.contains_key(claim)
+            || self.is_fragment && !self.held.contains_key(claim)
     }
 }
 

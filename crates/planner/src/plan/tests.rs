@@ -119,3 +119,14 @@ fn a_site_gets_younger_applications_back_but_not_deleted_ones() {
     assert_eq!(names(&points, Target::namespace("shop")), ["data-0", "young-0"]);
     assert!(names(&points, Target::default()).is_empty());
 }
+
+#[test]
+fn a_damaged_claim_spoils_a_point_only_for_those_that_go_back_with_it() {
+    let damaged = Point { damaged_claims: [("wal-1".into(), "a pack is missing".into())].into(), ..point(2, ALL) };
+    let points = [point(1, ALL), damaged];
+    let claims = claims("db", ALL);
+    assert!(outline(&points, &claims, ALL).starts_with("data-0@1 data-1@1 wal-0@1 wal-1@1 "));
+    assert_eq!(outline(&points, &claims, "data-0"), "data-0@2 wal-0@2");
+    let plan = plan(&Vec::from_iter(&points), &claims, &|name| name == "data-1");
+    assert!(plan.passed_over[0].to_string().ends_with("which cannot be read: a pack is missing"));
+}

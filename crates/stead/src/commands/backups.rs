@@ -143,6 +143,7 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
             (is_given_up, "has data that was given up"),
             (lacks_volumes, "lacks volumes"),
             (point.damage.is_some(), "cannot be read"),
+            (!point.damaged_claims.is_empty(), "has lost data"),
         ];
         let application = point.claims.values().next().filter(|_| point.form != Form::Backup && point.held.len() > 1);
         rows.push(Row {

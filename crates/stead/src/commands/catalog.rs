@@ -241,6 +241,10 @@ impl Catalog {
             }
             *count += usize::from(entry.saved.is_none());
             read_or_mark(entry, &self.query)?;
+            // Whoever names a damaged backup wants what is left of it.
+            if self.query.backup.is_none() && entry.point.any_damage().is_none() {
+                entry.examine(target)?;
+            }
             let Identity { id, ancestors, .. } = &self.cluster;
             let is_stranger = |writer: Identity| !id.is_empty() && writer.id != *id && !ancestors.contains(&writer.id);
             if matches!(entry.holder, Holder::Archive(_)) && entry.writer().is_some_and(is_stranger) {
@@ -249,7 +253,7 @@ impl Catalog {
             let point = &entry.point;
             let shows_target =
                 !scope.is_wide() || entry.has_objects_of(target) || !part_of(&point.claims, target).is_empty();
-            if point.damage.is_none() && !point.has_failed_drill() && shows_target && !entry.is_local() {
+            if point.any_damage().is_none() && !point.has_failed_drill() && shows_target && !entry.is_local() {
                 settled.insert(outline);
                 if target.is_cluster()
                     && scope.is_cluster()

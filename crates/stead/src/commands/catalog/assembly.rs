@@ -103,10 +103,11 @@ impl Catalog {
         // Without its record, the planner cannot know whose data such a backup has.
         let oldest =
             plan.sources.values().map(|source| source.point.time).min().or(self.base().map(|base| base.point.time));
+        let age = if oldest.is_some() { " is newer, but" } else { "" };
         for Entry { point, .. } in
             self.entries.iter().filter(|one| one.point.held.is_empty() && Some(one.point.time) > oldest)
         {
-            remarks.extend(point.damage.as_ref().map(|why| format!("{point} is newer, but cannot be read: {why}")));
+            remarks.extend(point.damage.as_ref().map(|why| format!("{point}{age} cannot be read: {why}")));
         }
         remarks
     }

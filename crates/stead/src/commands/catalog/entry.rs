@@ -1,14 +1,16 @@
 //! One restore point of the catalogue, and how its objects and its data are read.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use stead_backup_format::archive::{ALL_NAMESPACES, Archive, Contents, manifest_of, parse_manifest};
 use stead_backup_format::manifest;
-use stead_backup_restic::{Access, Backup, Identity, Member, RECORD, Run, Task};
+use stead_backup_restic::{Access, Backup, Identity, Kind, Member, RECORD, Run, Task};
 use stead_control::facts::cluster;
 use stead_control::names::{EVENT, NODE};
+use stead_planner::claims::key_of;
 use stead_planner::point::Point;
 use stead_planner::target::Target;
 use stead_store_disk::exported;
@@ -107,6 +109,29 @@ impl Entry {
         Ok(())
     }
 
+    /// Finds the claims whose data the repository has lost, so that no plan counts on them.
+    pub fn examine(&mut self, target: &Target) -> Result<()> {
+        let (Holder::Repository { access, backup }, Some(saved)) = (&self.holder, &self.saved) else { return Ok(()) };
+        let mut claims = BTreeMap::new();
+        for claim in self.point.held.keys() {
+            if target.is_cluster() || *key_of(claim).namespace == *target.namespace {
+                claims.extend(
+                    saved.volume_of(claim).and_then(|volume| volume.member.clone()).map(|member| (member, claim)),
+                );
+            }
+        }
+        if claims.is_empty() {
+            return Ok(());
+        }
+        let task = Task::ExamineMembers { backup: backup.id.clone(), members: claims.keys().cloned().collect() };
+        let damaged: BTreeMap<String, String> = during("reading the backup", |watcher| access.run(&task, watcher))?;
+        for (member, why) in damaged {
+            let claim = claims[&member];
+            self.point.damaged_claims.insert(claim.clone(), format!("data of claim {claim} is lost ({why})"));
+        }
+        Ok(())
+    }
+
     fn read_into(&mut self, scratch: &Path, namespace: &str) -> Result<Saved> {
         let mut contents = Contents::default();
         if let Holder::Archive(file) = &self.holder {
@@ -156,7 +181,14 @@ impl Holder {
     pub fn read(&self, members: Vec<Member>) -> Result<()> {
         during("reading the backup", |watcher| match self {
             Holder::Repository { access, backup } => {
-                access.run(&Task::Restore { backup: backup.id.clone(), members }, watcher)
+                let is_record = members.iter().all(|member| member.name == RECORD);
+                match access.run(&Task::Restore { backup: backup.id.clone(), members }, watcher) {
+                    Err(error) if Kind::of(&error) == Kind::Damaged && !is_record => Err(error.context(format!(
+                        "backup {} is damaged; `stead backups` lists older ones, which --backup names",
+                        backup.name
+                    ))),
+                    outcome => outcome,
+                }
             }
             Holder::Archive(file) => {
                 let place = |name: &str| Ok(members.iter().find(|one| one.name == name).map(|one| one.path.clone()));
