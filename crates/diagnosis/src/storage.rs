@@ -229,6 +229,14 @@ pub fn repository(cluster: &Cluster, repository: &Object, value: &Value) -> Opti
     if why.starts_with(stead_control::repository::HOOK_FAILURE) {
         return advice!("may lack data: {why}", "correct the hook; the next scheduled backup runs it again");
     }
+    if why.starts_with(stead_control::repository::LOST_DATA) {
+        let name = &repository.key.name;
+        return advice!(
+            "has lost data: {why}",
+            "take new backups, which often mend older ones; `stead verify {name}` names those that are damaged, and \
+             `stead repository forget {name} ID` removes one"
+        );
+    }
     advice!("does not work: {why}", "check its URL, its Secret and the room in it")
 }
 

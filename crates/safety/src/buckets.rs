@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 
 use stead_api::Object;
 use stead_control::facts::list;
 use stead_control::names::{NODE, POD, REPOSITORY, SERVICE};
 use stead_kinds::machine::ENDPOINT;
 use stead_kinds::stead::repository::BackupRepository;
+use stead_planner::listing::Backup;
 use stead_planner::point::Place;
 use stead_store::Snapshot;
 use stead_transfer::jobs::opening::access_to;
@@ -16,13 +18,13 @@ use stead_transfer::repository::access::Location;
 /// The BackupRepositories that open, by their names.
 pub type Places<'a> = BTreeMap<&'a str, Place>;
 
-/// What the server has just seen of each BackupRepository, by its name.
+/// What the server has just seen of each BackupRepository, by its name, and of other repositories, by their URLs.
 pub type Sightings = BTreeMap<String, Sighting>;
 
 #[derive(Clone, Default)]
 pub struct Sighting {
-    /// Whether its backups could not be listed in time.
-    pub is_silent: bool,
+    /// `None` if they could not be listed in time.
+    pub backups: Option<Arc<[Backup]>>,
     /// The addresses of its bucket's host.
     pub addresses: Vec<IpAddr>,
     /// Whether the server's machine has one of them.
@@ -35,13 +37,15 @@ pub fn places<'a>(objects: &'a Snapshot, sightings: &Sightings) -> Places<'a> {
         if let Ok(BackupRepository { spec, status }) = BackupRepository::of(object)
             && status.open_error.is_none()
         {
-            let seen = sightings.get(&*object.key.name).cloned().unwrap_or_default();
+            let seen = sightings.get(&*object.key.name);
+            let is_silent = seen.is_some_and(|seen| seen.backups.is_none());
+            let seen = seen.cloned().unwrap_or_default();
             let mut hosts = Vec::from_iter(bucket_host(objects, object));
             hosts.extend(seen.addresses.iter().map(IpAddr::to_string));
             // A bucket that is reached through this cluster may be a tunnel, and may be on the volume's own disk.
             let is_here = seen.is_on_server || hosts.iter().any(|host| is_within_cluster(objects, host));
-            let place = if seen.is_silent {
-                Place::Unwatched
+            let place = if is_silent {
+                Place::Silent
             } else if is_here || !spec.url.starts_with("s3:") {
                 Place::Unknown
             } else if hosts.iter().any(|host| is_beside_a_node(objects, host)) {

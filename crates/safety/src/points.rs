@@ -14,9 +14,15 @@ use stead_planner::claims::name_of;
 use stead_planner::point::{Extent, Form, HOOK_FAILED_AT, Place, Point, RESTORED_FROM};
 use stead_store::Snapshot;
 
-use crate::buckets::Places;
+use crate::buckets::{Places, Sightings};
 
-pub fn in_namespace(objects: &Snapshot, namespace: &str, places: &Places, now: Timestamp) -> Vec<Point> {
+pub fn in_namespace(
+    objects: &Snapshot,
+    namespace: &str,
+    places: &Places,
+    sightings: &Sightings,
+    now: Timestamp,
+) -> Vec<Point> {
     let backups = objects.list(SET_BACKUP, namespace).filter(|one| !one.meta.is_deleting());
     let mut points: Vec<Point> = backups.filter_map(|backup| of_set(backup, places)).collect();
     for owner in objects.list(SET_BACKUP, namespace) {
@@ -33,8 +39,22 @@ pub fn in_namespace(objects: &Snapshot, namespace: &str, places: &Places, now: T
     if !places.is_empty() {
         points.extend(of_restores(objects, namespace));
     }
+    points.retain_mut(|point| point.place != Place::Unwatched || locate(point, places, sightings));
     points.iter_mut().for_each(|point| point.check_date(now));
     points
+}
+
+/// Looks for a backup of which a claim knows only the time. Returns whether some repository may still have it whole.
+fn locate(point: &mut Point, places: &Places, sightings: &Sightings) -> bool {
+    let listed = sightings.values().flat_map(|seen| seen.backups.as_deref()).flatten();
+    let mut copies = listed.filter(|backup| backup.time.as_second() == point.time.as_second()).peekable();
+    if copies.peek().is_some() {
+        return copies.any(|backup| backup.damage.is_none());
+    }
+    if places.values().any(|place| *place == Place::Silent) {
+        point.place = Place::Silent;
+    }
+    sightings.is_empty() || sightings.values().any(|seen| seen.backups.is_none())
 }
 
 fn of_set(object: &Object, places: &Places) -> Option<Point> {

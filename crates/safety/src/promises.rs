@@ -70,6 +70,7 @@ fn restores_itself(objects: &Snapshot, application: &Target) -> bool {
 fn verdict(loss: Loss, Source { point, doubt }: Source, name: &str, claim: &Claim) -> Verdict {
     let condition = match (point.place, loss) {
         (Place::Unwatched, _) => ", if it is still in its repository and that survives",
+        (Place::Silent, _) => ", but its repository does not answer",
         (Place::Namespace, _) => ", unless the namespace is deleted",
         (_, Loss::Namespace) => "",
         (Place::Bucket, Loss::Site) => ", given a bucket outside this site",

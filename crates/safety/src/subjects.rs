@@ -31,19 +31,24 @@ pub fn assess(
     let mut namespaces: Vec<&str> = objects.list(CLAIM, namespace).map(|claim| &*claim.key.namespace).collect();
     namespaces.dedup();
     let places = buckets::places(objects, sightings);
-    namespaces.into_iter().flat_map(|namespace| of_namespace(objects, namespace, &places, now, fill_of)).collect()
+    namespaces
+        .into_iter()
+        .flat_map(|namespace| of_namespace(objects, namespace, &places, sightings, now, fill_of))
+        .collect()
 }
 
 fn of_namespace(
     objects: &Snapshot,
     namespace: &str,
     places: &Places,
+    sightings: &Sightings,
     now: jiff::Timestamp,
     fill_of: &dyn Fn(&Object) -> Option<Fill>,
 ) -> Vec<Subject> {
     let workloads = application::in_namespace(objects, namespace, KINDS);
     let claims = claims_in(&workloads);
-    let mut promises = promises::of(objects, &points::in_namespace(objects, namespace, places, now), &claims);
+    let mut promises =
+        promises::of(objects, &points::in_namespace(objects, namespace, places, sightings, now), &claims);
     let new = |kind: &str, name: &str| Subject {
         kind: kind.into(),
         namespace: namespace.into(),

@@ -348,15 +348,41 @@ fn a_bucket_is_where_its_name_leads() {
     change(world, "nodes", "a", json!({"status": {"addresses": [{"type": "ExternalIP", "address": "10.1.1.1"}]}}));
     change(world, REPOSITORY, "nas", json!({"spec": {"url": "s3:http://nas.example/backups"}}));
     back_up(world, "nightly", 100, Some("nas"));
-    let found_at = |address: &str| Sighting { addresses: vec![address.parse().unwrap()], ..Sighting::default() };
+    let found_at = |address: &str| Sighting {
+        addresses: vec![address.parse().unwrap()],
+        backups: Some([].into()),
+        ..Sighting::default()
+    };
     for (sighting, expected) in [
         (found_at("10.2.1.1"), [FromCopy; 3]),
         (found_at("10.1.1.9"), [FromCopy, Depends, FromCopy]),
         (found_at("10.1.1.1"), [Depends, Depends, FromCopy]),
         (Sighting { is_on_server: true, ..found_at("172.17.0.1") }, [Depends, Depends, FromCopy]),
-        (Sighting { is_silent: true, ..found_at("10.2.1.1") }, [Depends; 3]),
+        (Sighting { backups: None, ..found_at("10.2.1.1") }, [Depends; 3]),
     ] {
         let set = assess(world.store.snapshot(), "", &[("nas".into(), sighting)].into(), at(200), &|_| None).remove(0);
         assert_eq!(Vec::from_iter(set.verdicts[2..].iter().map(|verdict| verdict.outcome)), expected);
+    }
+}
+
+#[test]
+fn a_backup_that_a_claim_remembers_counts_only_while_a_repository_may_have_it() {
+    let world = &mut world();
+    change(world, REPOSITORY, "far", json!({"spec": {"url": "s3://b"}}));
+    for name in ["data-db-0", "data-db-1"] {
+        let annotations = json!({"stead.local/restored-from-backup": format!("nightly {}", at(100))});
+        change(world, CLAIM, name, json!({"metadata": {"annotations": annotations}}));
+    }
+    let whole = stead_planner::listing::Backup::new(1, "nightly", "", at(100));
+    let damaged = stead_planner::listing::Backup { damage: Some("gone".into()), ..whole.clone() };
+    for (backups, outcome, why) in [
+        (Some(vec![whole]), Depends, "still in its repository"),
+        (Some(vec![damaged]), Lost, "no backup"),
+        (Some(Vec::new()), Lost, "no backup"),
+        (None, Depends, "does not answer"),
+    ] {
+        let sightings = [("far".into(), Sighting { backups: backups.map(Into::into), ..Sighting::default() })].into();
+        let verdict = assess(world.store.snapshot(), "", &sightings, at(200), &|_| None).remove(0).verdicts.remove(3);
+        assert!(verdict.outcome == outcome && verdict.why.contains(why), "{verdict:?}");
     }
 }

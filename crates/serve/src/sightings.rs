@@ -10,11 +10,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use stead_api::Object;
+use stead_backup_format::schedules;
 use stead_control::names::REPOSITORY;
 use stead_io::addresses::source_towards;
-use stead_kinds::stead::repository::RepositoryStatus;
+use stead_kinds::stead::repository::{RepositorySpec, RepositoryStatus};
 use stead_safety::{Sighting, Sightings};
 use stead_transfer::jobs::repository;
+use stead_transfer::repository::{Access, Backup};
 use stead_transfer_io::runner::run_for_command;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -40,14 +42,14 @@ struct Look {
 
 impl Look {
     fn begin(server: &Arc<Server>, object: &Arc<Object>) -> Look {
-        let (sender, sighting) = watch::channel(Sighting { is_silent: true, ..Sighting::default() });
+        let (sender, sighting) = watch::channel(Sighting::default());
         let look =
             Look { uid: object.meta.uid.clone(), generation: object.meta.generation, begun: Instant::now(), sighting };
         let server = Arc::clone(server);
         let object = Arc::clone(object);
         // Without a thread, the repository counts as silent.
         let _ = std::thread::Builder::new().name("repository-look".into()).spawn(move || {
-            if let Err(error) = look_into(&server, &object, &sender) {
+            if let Err(error) = look_into(&server, &object, sender) {
                 tracing::debug!("{}: {error:#}", object.key);
             }
         });
@@ -62,20 +64,19 @@ impl Look {
     }
 }
 
-fn look_into(server: &Server, object: &Object, sighting: &watch::Sender<Sighting>) -> Result<()> {
+fn look_into(server: &Server, object: &Object, sighting: watch::Sender<Sighting>) -> Result<()> {
     let volumes: Arc<dyn stead_transfer_io::Server> = crate::volumes::of(server)?;
-    let key = object.key.clone();
-    run_for_command(&volumes, async move |context| repository::look(context, &key).await, &mut |_| Ok(()))?;
-    sighting.send_replace(Sighting::default());
+    let host = stead_safety::bucket_host(&volumes.snapshot(), object);
     // Behind a proxy, the name may not resolve here.
-    let Some(host) = stead_safety::bucket_host(&volumes.snapshot(), object) else { return Ok(()) };
-    for socket in (host.as_str(), ANY_PORT).to_socket_addrs()? {
+    for socket in host.iter().flat_map(|host| (host.as_str(), ANY_PORT).to_socket_addrs()).flatten() {
         sighting.send_modify(|seen| {
             seen.addresses.push(socket.ip());
             seen.is_on_server |= source_towards(socket) == Some(socket.ip());
         });
     }
-    Ok(())
+    let key = object.key.clone();
+    let show = move |backups: Vec<Backup>| sighting.send_modify(|seen| seen.backups = Some(backups.into()));
+    run_for_command(&volumes, async move |context| repository::look(context, &key, show).await, &mut |_| Ok(()))
 }
 
 /// Returns when the objects show what the repositories had at most so long ago.
@@ -86,14 +87,24 @@ pub(crate) async fn gather(server: &Arc<Server>, age_max: Duration) -> Sightings
     for (name, mut look) in current_looks(server, age_max) {
         while let Ok(Ok(())) = timeout_at(look.begun + LOOK_TIMEOUT, look.sighting.changed()).await {}
         let sighting = look.sighting.borrow().clone();
-        has_news |= look.begun >= asked && !sighting.is_silent;
+        has_news |= look.begun >= asked && sighting.backups.is_some();
         sightings.insert(name, sighting);
+    }
+    // Repositories that only a command has named are not listed, and may have a backup.
+    let written = server.admin.data_dir.get().map(|dir| schedules::of_archives(dir)).unwrap_or_default();
+    for place in written.into_iter().filter(|place| Access::is_url(&place.name) && !is_added(server, &place.name)) {
+        sightings.insert(place.name, Sighting::default());
     }
     if has_news {
         // Another server may lead, and has taken the corrections.
         let _ = server.role.catch_up().await;
     }
     sightings
+}
+
+fn is_added(server: &Server, url: &str) -> bool {
+    let head = server.plane.head();
+    head.store.snapshot.list(REPOSITORY, "").any(|object| RepositorySpec::of(object).is_ok_and(|spec| spec.url == url))
 }
 
 fn current_looks(server: &Arc<Server>, age_max: Duration) -> BTreeMap<String, Look> {

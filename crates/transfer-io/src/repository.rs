@@ -76,6 +76,7 @@ pub(crate) fn perform(server: &dyn Server, access: &Access, task: job::Task, wat
         job::Task::Check { part, parts } => {
             return run(server, access, &Task::Check { part, parts }, watcher).map(Answer::Checked);
         }
+        job::Task::Examine => return run(server, access, &Task::Examine, watcher).map(Answer::Checked),
         job::Task::AwaitPruning => Task::AwaitPruning,
         job::Task::NoteRestores(notes) => Task::NoteRestores(notes),
         job::Task::NoteMachines(note) => Task::NoteMachines(note),

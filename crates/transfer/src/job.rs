@@ -69,6 +69,8 @@ pub enum Task {
     Open {
         may_create: bool,
     },
+    /// Answers like a check, but reads no data back.
+    Examine,
     AwaitPruning,
     /// Fails if locks cannot be removed.
     TryLock,

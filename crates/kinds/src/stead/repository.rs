@@ -156,6 +156,8 @@ pub struct RepositoryStatus {
     pub last_check_time: Option<Timestamp>,
     /// Why the repository cannot be opened.
     pub open_error: Option<String>,
+    /// The ids of the backups that need files which are gone or known to be corrupt. `stead status` renews this.
+    pub backups_with_lost_data: Option<Vec<String>>,
     /// Why the last backup of the cluster has failed.
     pub backup_error: Option<String>,
     /// The snapshot hooks that have failed in that backup. It has their sets as after a power cut.

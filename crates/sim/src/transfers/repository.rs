@@ -109,6 +109,8 @@ impl World {
                 backups.sort_by_key(|backup| backup.time);
                 Ok(Answer::Opened { access: Box::new(Access { id: Some("1".into()), ..access.clone() }), backups })
             }
+            // No file vanishes here, and only a check finds a corrupt one.
+            Task::Examine => Ok(Answer::Checked(Default::default())),
             Task::AwaitPruning | Task::TryLock => Ok(Answer::Done),
             Task::Commit { backup, members: names, record } => {
                 let mut members = parts.remove(&backup.id).unwrap_or_default();

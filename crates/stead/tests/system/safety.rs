@@ -105,3 +105,39 @@ fn a_backup_that_another_program_has_deleted_counts_no_longer() {
         cluster.sh(&format!("mv --no-target-directory aside {part}")).ok();
     }
 }
+
+#[test]
+fn a_backup_that_has_lost_data_is_neither_promised_nor_taken() {
+    let cluster = &sets::cluster("lost-pack", 1);
+    let mut set = sets::manifest(cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(1);
+    sets::roll_out(cluster, &set);
+    cluster.kubectl("create service clusterip db --clusterip None").ok();
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    for (rows, bytes) in [("old", 300_000), ("new", 900_000)] {
+        cluster
+            .kubectl(&format!("exec db-0 -- sh -c 'rm -f /data/*; head -c {bytes} /dev/urandom > /data/{rows}'"))
+            .ok();
+        cluster.stead("backup sts/db --to disk").ok();
+    }
+    let names = cluster.kubectl("get setbackups --sort-by .status.startTime -o name | cut -d/ -f2").ok();
+    let [old, new] = names.lines().collect::<Vec<_>>()[..] else { panic!("{names}") };
+    let pack = cluster.sh("ls -S repository/data/*/* | head -1").ok();
+    let pack = pack.trim();
+    let counts_on = |name: &str| {
+        cluster.stead("status").says(&format!("backup {name}, if"));
+        cluster.stead("restore sts/db --dry-run").says(&format!("from backup {name} "))
+    };
+    cluster.sh(&format!("mv {pack} aside")).ok();
+    assert!(counts_on(old).contains("data of claim default/data-db-0 is lost"));
+    assert!(cluster.stead("status --check").out.contains("1 of its backups"));
+    cluster.sh(&format!("mv aside {pack}")).ok();
+    cluster.eventually("stead status --check --data-dir data");
+    counts_on(new);
+
+    cluster.sh(&format!("printf rotten | dd of={pack} seek=1 conv=notrunc")).ok();
+    cluster.stead("verify disk").fails();
+    counts_on(old);
+    cluster.stead("restore sts/db --yes").ok();
+    cluster.eventually("kubectl exec db-0 -- ls /data/old");
+}

@@ -62,9 +62,11 @@ fn objects_of(context: &Context, access: &Access) -> Vec<Arc<Object>> {
 
 /// Adds the findings of a BackupRepository's last check to a listing.
 pub fn add_damage(repository: &Object, backups: &mut [Backup]) {
-    let damaged = BTreeSet::from_iter(RepositoryStatus::of(repository).damaged_backups.unwrap_or_default());
+    let status = RepositoryStatus::of(repository);
+    let damaged =
+        BTreeSet::from_iter(status.damaged_backups.into_iter().chain(status.backups_with_lost_data).flatten());
     for backup in backups.iter_mut().filter(|backup| damaged.contains(&backup.id)) {
-        backup.damage.get_or_insert_with(|| "the last check has found data of it missing or corrupt".into());
+        backup.damage.get_or_insert_with(|| "some of its data is missing or corrupt".into());
     }
 }
 

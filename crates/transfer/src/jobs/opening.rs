@@ -18,6 +18,7 @@ use crate::repository::{Access, Backup, Identity, identity};
 use crate::subject::patch;
 use crate::{Result, refused};
 
+#[derive(Clone)]
 pub(super) struct Opened {
     pub access: Access,
     /// From the oldest to the newest.

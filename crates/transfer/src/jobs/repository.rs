@@ -32,15 +32,18 @@ pub(super) async fn run(subject: &Subject<'_>) -> Result<()> {
     if due.at > subject.context.now() {
         return Ok(());
     }
-    let Some(access) = open_and_report(subject, &repository.status).await? else { return Ok(()) };
+    let before = subject.context.objects();
+    let Some(opened) = open_and_report(subject, &repository.status).await? else { return Ok(()) };
+    let access = opened.access.clone();
     match due.operation {
-        Operation::Open => Ok(()),
+        // The next opening tries again.
+        Operation::Open => subject.while_wanted(|_| true, examine(subject, &before, opened)).await.map(drop).or(Ok(())),
         Operation::BackUp => back_up(subject, repository, &access).await,
         Operation::Check => check(subject, repository, &access).await,
     }
 }
 
-async fn open_and_report(subject: &Subject<'_>, known: &RepositoryStatus) -> Result<Option<Access>> {
+async fn open_and_report(subject: &Subject<'_>, known: &RepositoryStatus) -> Result<Option<Opened>> {
     let context = subject.context;
     let before = context.objects();
     let opening = async {
@@ -67,13 +70,13 @@ async fn open_and_report(subject: &Subject<'_>, known: &RepositoryStatus) -> Res
     subject.report(None, status).await?;
     let access = opened.access.clone();
     let machines = machines_to_note(subject, &opened);
-    update_set_backups(subject, &before, opened)?;
+    update_set_backups(subject, &before, opened.clone())?;
     // The next opening tries again, and a backup that is due must not wait for that.
     let _ = subject.while_wanted(|_| true, note_restores(subject, &before, &access)).await;
     if let Some(machines) = machines {
         let _ = subject.while_wanted(|_| true, context.in_repository(&access, Task::NoteMachines(machines))).await;
     }
-    Ok(Some(access))
+    Ok(Some(opened))
 }
 
 /// A repository without a backup of this cluster may be a tenant's, and learns nothing of the machines.
@@ -93,7 +96,9 @@ fn machines_to_note(subject: &Subject<'_>, opened: &Opened) -> Option<Machines> 
 }
 
 /// Corrects the objects for somebody who asks what is safe. It may run beside the job, and leaves its schedule alone.
-pub async fn look(context: &Context, key: &Key) -> Result<()> {
+///
+/// `show` gets the backups as they are listed, and again when they are examined, which can take long.
+pub async fn look(context: &Context, key: &Key, show: impl Fn(Vec<Backup>)) -> Result<()> {
     let before = context.objects();
     let Some(object) = before.get(key).cloned() else { return Ok(()) };
     let subject = &Subject { context, object };
@@ -107,13 +112,34 @@ pub async fn look(context: &Context, key: &Key) -> Result<()> {
         subject.write_status(patch!(RepositoryStatus { open_error: message_of(&outcome) }).into()).await?;
     }
     let opened = outcome?;
-    let mut status = Patch::default();
-    if RepositoryStatus::of(&current).last_successful_time == known.status.last_successful_time {
-        status = correct_last_success(subject, &known.status, &opened);
+    show(correct_objects(subject, &before, opened.clone()).await?);
+    show(examine(subject, &before, opened).await?);
+    Ok(())
+}
+
+async fn examine(subject: &Subject<'_>, before: &Snapshot, opened: Opened) -> Result<Vec<Backup>> {
+    let answer = subject.context.in_repository(&opened.access, Task::Examine).await?;
+    let Answer::Checked(report) = answer else { return Err(unexpected()) };
+    let ids = Some(Vec::from_iter(report.damaged.into_iter().map(|backup| backup.id))).filter(|ids| !ids.is_empty());
+    if ids != RepositoryStatus::of(&*subject.current()?).backups_with_lost_data {
+        subject.write_status(patch!(RepositoryStatus { backups_with_lost_data: ids }).into()).await?;
     }
-    update_set_backups(subject, &before, opened)?;
+    correct_objects(subject, before, opened).await
+}
+
+/// Returns the backups with all damage that is known.
+async fn correct_objects(subject: &Subject<'_>, before: &Snapshot, mut opened: Opened) -> Result<Vec<Backup>> {
+    let current = subject.current()?;
+    expiry::add_damage(&current, &mut opened.backups);
+    let status = RepositoryStatus::of(&current);
+    // The listing lacks a backup that has ended since.
+    let has_newer = status.last_successful_time > RepositoryStatus::of(&subject.object).last_successful_time;
+    let correction = if has_newer { Patch::default() } else { correct_last_success(subject, &status, &opened) };
+    let backups = opened.backups.clone();
+    update_set_backups(subject, before, opened)?;
     // Its reply also shows that the earlier writes are published.
-    subject.write_status(status.into()).await
+    subject.write_status(correction.into()).await?;
+    Ok(backups)
 }
 
 /// Somebody may have forgotten the last backup of the cluster.
@@ -235,7 +261,9 @@ fn update_set_backups(subject: &Subject, before: &Snapshot, opened: Opened) -> R
             let status = patch!(BackupStatus { drill_result: result, stored_drill_result: result, was_checked });
             subject.context.write_and_forget(status_patch(object, status.into()));
         }
-        if status.repository_error != error {
+        // An earlier call for the same listing may have changed it.
+        let current = subject.context.objects().get(&object.key).map(|one| BackupStatus::of(one).repository_error);
+        if current.is_some_and(|current| current != error) {
             let status = patch!(BackupStatus { repository_error: error });
             subject.context.write_and_forget(status_patch(object, status.into()));
         }

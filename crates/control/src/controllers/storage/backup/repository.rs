@@ -22,6 +22,7 @@ use crate::facts::{self, cluster};
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
 
 pub const HOOK_FAILURE: &str = "a hook has failed in the last backup";
+pub const LOST_DATA: &str = "files of the repository are gone or corrupt";
 const CHECK_DEFAULT: &str = "0 5 * * 0";
 const OPEN_EVERY_SECONDS: i64 = 3600;
 const OPEN_AGAIN_SECONDS: i64 = 15;
@@ -141,7 +142,15 @@ pub fn errors(snapshot: &Snapshot, repository: &Object) -> Option<String> {
     } else if is_suspended(snapshot, repository) {
         return Some(format!("its schedules are {}", cluster::SUSPENSION));
     }
+    let lost_data = status.backups_with_lost_data.filter(|_| status.check_error.is_none()).map(|ids| {
+        format!(
+            "{} of its backups, such as {}, cannot be restored whole",
+            ids.len(),
+            ids.last().map_or("", String::as_str)
+        )
+    });
     let all = [
+        (lost_data, LOST_DATA),
         (status.check_error, "the last check has failed"),
         (status.backup_error, "the last backup has failed"),
         (status.hook_error.filter(|_| spec.cluster_backups.is_some()), HOOK_FAILURE),
