@@ -34,6 +34,7 @@ const OWN_FILES: &[&str] = &[
     "archives.json",
     "audit.json",
     "home.json",
+    "place-token",
     "volume-disk.img",
     "volume-disk.json",
     "stead.log",

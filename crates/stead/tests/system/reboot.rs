@@ -209,3 +209,24 @@ fn a_missing_disk_for_all_of_var_lib_is_noticed() {
     let refusal = cluster.feed("unshare --mount sh", script).fails();
     assert!(refusal.contains("is on a disk that is not mounted at /var/lib;"), "{refusal}");
 }
+
+#[test]
+fn no_start_goes_back_to_a_copy_that_a_mount_hides_or_shows() {
+    let cluster = Cluster::new("returning-disk");
+    let up = "stead up --no-node --api-port 0 --data-dir mnt/data";
+    let up_and_down = format!("{up} && stead down --data-dir mnt/data");
+    let with_disk = |script: &str| cluster.sh(&format!("unshare --mount sh -c 'mount --bind disk mnt && {script}'"));
+    cluster.sh("mkdir disk mnt").ok();
+    with_disk(&format!("{up} && stead backup all.tar --data-dir mnt/data && stead down --data-dir mnt/data")).ok();
+    cluster.sh("stead recover --dry-run --data-dir mnt/data").says("is on a disk that is not mounted");
+    cluster.sh("stead restore all.tar --data-dir mnt/data 2>&1").says("if you can mount it");
+    cluster.sh(&up_and_down).ok();
+    let refusal = with_disk(up).fails();
+    assert!(refusal.contains("has an earlier copy") && refusal.contains("is hidden below the mount"), "{refusal}");
+
+    cluster.sh("rm -r disk/data && cp -a mnt/data disk").ok();
+    with_disk(&up_and_down).ok();
+    let refusal = cluster.sh(up).fails();
+    assert!(refusal.contains("has an earlier copy") && refusal.contains("that is not mounted"), "{refusal}");
+    with_disk("stead delete --data-dir mnt/data").ok();
+}
