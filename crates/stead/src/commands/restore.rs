@@ -38,8 +38,8 @@ use stead_backup_restic::{Member, RECORD};
 use stead_cli::flags::Restore;
 use stead_client::profile::DATA_DIR;
 use stead_file_tree::copy::sync_file_systems;
-use stead_host::named_disks::inheritance;
 use stead_host::named_disks::inheritance::Remains;
+use stead_host::named_disks::{arrivals, inheritance};
 use stead_host::workspace::Workspace;
 use stead_host::xfs_disk::Disk;
 use stead_host::{named_disks, workspace, xfs_disk};
@@ -47,7 +47,7 @@ use stead_io::files;
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory;
 use stead_planner::claims::{claims_in, key_of};
-use stead_planner::copies::SavedCopy;
+use stead_planner::copies::{Arrival, SavedCopy};
 use stead_planner::target::Target;
 use stead_serve::recovery::timeline::NEXT_TIMELINE;
 use stead_store_disk::exported;
@@ -56,7 +56,7 @@ use self::objects::Changes;
 use super::backup::repository::url_in;
 use super::catalog::assembly::Assembly;
 use super::catalog::{Catalog, Query};
-use super::lifecycle::UNFINISHED_RESTORE;
+use super::lifecycle::{UNFINISHED_RESTORE, data_disk};
 use crate::complain;
 
 /// The field manager of all that a restore creates.
@@ -129,6 +129,9 @@ pub fn from_place(asked: &Restore, chosen: Option<&Catalog>, guard: Guard) -> Re
         bail!(
             "{name} has a cluster; name another directory with --data-dir, or replace only its objects with --keep-volumes"
         );
+    }
+    if let Some(remark) = data_disk::remark_on_missing_disk(data_dir).filter(|_| !asked.is_for_recovery) {
+        complain!("stead: {remark}");
     }
     let parse = |text: &String| text.parse::<Disk>().map_err(|why| anyhow!("--volume-disk {text}: {why}"));
     let disk = asked.volume_disk.as_ref().map(parse).transpose()?;
@@ -247,10 +250,12 @@ impl Unpacked<'_> {
                 "stead: the backup of {name} is used, because the copy on its disk may be outdated; that is kept as an orphan"
             );
         } else if remains == Remains::Usable {
-            if saved.is_some() {
+            if arrivals::of(self.data_dir, name)? == Some(Arrival::Contested) {
                 complain!(
-                    "stead: {name} is still on its disk and may be newer than the backup, so it stays as it is; `stead status` says if you have to choose"
+                    "stead: {name} is still on its disk, but may be older than the backup, so its pods wait until you choose; `stead status` has the commands"
                 );
+            } else if saved.is_some() {
+                complain!("stead: {name} is still on its disk and may be newer than the backup, so it stays as it is");
             }
             return Ok(None);
         }

@@ -137,6 +137,7 @@ fn restore_whole(cluster: &Cluster, written: &str) {
     crate::images::load(cluster, &crate::images::busybox("box:1"));
     let adopt = advice(cluster, "adopt");
     cluster.kubectl("exec db-0 -- true").fails();
+    cluster.stead("recover --dry-run").says("Left to you: the pods of claim default/data-db-0 wait");
     cluster.stead(&adopt).ok();
     has_data_on_disk(cluster, "db-0", written);
     cluster.kubectl("exec db-0 -- cat /data/row").says("later");

@@ -242,3 +242,20 @@ fn a_machine_that_joined_after_the_backup_keeps_its_newer_data() {
     cluster.eventually("kubectl exec db-0 -- cat /data/rows | grep late");
     cluster.eventually("stead status --check --data-dir a");
 }
+
+#[test]
+fn a_recovered_server_keeps_the_ranges_of_its_running_nodes() {
+    let rack = Rack::bare("recovery-ranges");
+    let cluster = &rack.cluster;
+    cluster.sh(&rack.up("a", "")).ok();
+    rack.join("b", &cluster.sh("on a stead token create --print-join-command --data-dir a").ok());
+    back_up(cluster, "a");
+    let ranges = || cluster.value("nodes", "{.items[*].spec.podCIDR}");
+    let before = ranges();
+    // The new server finds the old data directory, as on the same machine.
+    cluster.sh("on a stead down --data-dir a").ok();
+    rack.connect("a", false);
+    recover(cluster, "c", &format!("--from {REPOSITORY}"));
+    rack.ask("c");
+    assert_eq!(ranges(), before);
+}

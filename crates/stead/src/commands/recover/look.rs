@@ -8,10 +8,12 @@ use stead_backup_restic::RECORD;
 use stead_cli::flags::Recover;
 use stead_client::Client;
 use stead_control::names::VOLUME;
+use stead_host::named_disks::{self, NamedDisk, arrivals};
 use stead_host::workspace::Workspace;
 use stead_io::etcd_status::{Member, MemberState};
 use stead_kinds::persistentvolume::directory::RESTORE_COMMAND;
-use stead_recovery::findings::{Findings, Here, Reach};
+use stead_planner::copies::Arrival;
+use stead_recovery::findings::{Findings, Here, Reach, Volume};
 use stead_recovery::plan::Wishes;
 use stead_serve::config::Config;
 use stead_serve::recovery::survey::{self, Survey};
@@ -20,6 +22,7 @@ use super::objects::{Objects, find_copies};
 use super::{backups, site};
 use crate::commands::catalog::Catalog;
 use crate::commands::catalog::entry::Entry;
+use crate::commands::lifecycle::data_disk;
 use crate::terminal::progress;
 
 /// An election must not pass for the loss of the quorum.
@@ -31,6 +34,8 @@ pub struct Look {
     pub catalog: Catalog,
     /// What the restore of the site leaves to its user.
     pub obstacles: Vec<String>,
+    /// The flags with which the restored server starts.
+    pub flags: Vec<String>,
 }
 
 impl Look {
@@ -66,12 +71,15 @@ impl Look {
         for command in BTreeSet::from_iter(volumes.filter_map(|volume| volume.meta.annotation(RESTORE_COMMAND))) {
             found.remarks.push(format!("pods wait for a restore; if that was interrupted, run `{command}`"));
         }
-        Ok(Look { found, catalog, obstacles: Vec::new() })
+        let obstacles = found.volumes.iter().filter_map(|volume| open_choice(dir, volume)).collect();
+        Ok(Look { found, catalog, obstacles, flags: Vec::new() })
     }
 
     fn of_empty_machine(asked: &Recover) -> Result<Look> {
+        let missing_disk = data_disk::remark_on_missing_disk(&asked.cluster.data_dir);
         if asked.from.is_none() {
-            return Ok(Look::default());
+            let found = Findings { remarks: Vec::from_iter(missing_disk), ..Findings::default() };
+            return Ok(Look { found, ..Look::default() });
         }
         std::fs::create_dir_all(&asked.cluster.data_dir)?;
         let workspace = Workspace::create(&asked.cluster.data_dir)?;
@@ -91,13 +99,42 @@ impl Look {
             found.backup = Some(backups::saved(base));
         }
         found.applications = assembly.departures();
-        found.remarks = assembly.remarks();
+        found.remarks = Vec::from_iter(missing_disk);
+        found.remarks.extend(assembly.remarks());
+        found.remarks.extend(named_disks::usable(&asked.cluster.data_dir).iter().filter_map(remark_on_volumes));
         found.remarks.extend(assembly.remark_on_unknown_nodes());
         found.remarks.extend(assembly.plan.lost.iter().map(|claim| format!("no backup has the data of claim {claim}")));
-        found.remarks.extend(site::remark_on_addresses(&asked.cluster.data_dir, &catalog, &record));
+        // Machines that have kept running have their pods in the old ranges.
+        let has_survivors = found.machines.iter().any(|machine| !machine.is_own && machine.reach == Reach::Answers);
+        let flags =
+            if has_survivors { site::flags_to_keep_ranges(&asked.cluster.data_dir, &record) } else { Vec::new() };
+        if !has_survivors {
+            found.remarks.extend(site::remark_on_addresses(&asked.cluster.data_dir, &catalog, &record));
+        }
         let obstacles = Vec::from_iter(assembly.obstacles);
-        Ok(Look { found, catalog, obstacles })
+        Ok(Look { found, catalog, obstacles, flags })
     }
+}
+
+fn remark_on_volumes(disk: &NamedDisk) -> Option<String> {
+    disk.contents().ok()?.first()?;
+    let age = disk.last_use().map(|time| format!(", and was last in use at {time:.0}")).unwrap_or_default();
+    Some(format!(
+        "disk {} has volumes{age}; those that are newer than their backups stay, and Stead asks if it cannot tell",
+        disk.name
+    ))
+}
+
+/// What is left to do for a volume that a restore has found on its disk, and could not compare with the backup.
+fn open_choice(dir: &Path, volume: &Volume) -> Option<String> {
+    let Volume { name, claim, node, .. } = volume;
+    (arrivals::of(dir, name).ok()? == Some(Arrival::Contested)).then(|| {
+        format!(
+            "the pods of claim {claim} wait, because the copy on its disk may be older than the backup. To take the backup, \
+             run `stead volume dismiss {name} --node {node}` and then `stead recover`; to take that copy, run \
+             `stead volume adopt {name} --node {node}`"
+        )
+    })
 }
 
 fn survey_machine(dir: &Path, config: &Config, members: &[Member]) -> Result<(Findings, Objects)> {

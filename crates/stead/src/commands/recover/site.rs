@@ -14,7 +14,7 @@ use stead_json::json;
 use stead_kinds::stead::repository::RepositorySpec;
 use stead_recovery::findings::Here;
 use stead_recovery::plan::Wishes;
-use stead_serve::config::Config;
+use stead_serve::config::{Config, neighbours};
 use stead_transfer::layout::Layout;
 
 use super::Look;
@@ -94,11 +94,23 @@ pub fn rebuild(asked: &Recover, catalog: &Catalog) -> Result<()> {
     Ok(fs::remove_file(dir.join(UNFINISHED))?)
 }
 
+/// The settings in a record, if a start would take them for a copy and choose other ranges, because the lost server's
+/// data directory is still on this machine.
+fn config_of_copy(dir: &Path, record: &Path) -> Option<Config> {
+    Config::read(record).ok()?.filter(|config| neighbours::is_copy(neighbours::directory(), config, dir))
+}
+
+pub fn flags_to_keep_ranges(dir: &Path, record: &Path) -> Vec<String> {
+    let Some(config) = config_of_copy(dir, record) else { return Vec::new() };
+    vec![format!("--pod-cidr={}", config.pod_cidr), format!("--service-cidr={}", config.service_cidr)]
+}
+
 /// `record` has the files of the backup of the cluster, if there is one.
 pub fn remark_on_addresses(dir: &Path, catalog: &Catalog, record: &Path) -> Option<String> {
-    let range = match Config::read(record).ok().flatten() {
-        Some(config) => config.pod_cidr,
-        None => layout_of(catalog)?.settings.get("podCidr")?.as_str()?.parse().ok()?,
+    let range = if record.exists() {
+        config_of_copy(dir, record)?.pod_cidr
+    } else {
+        layout_of(catalog)?.settings.get("podCidr")?.as_str()?.parse().ok()?
     };
     // An interrupted run has taken the range itself.
     let is_taken = Config::read(dir).ok()?.is_none() && stead_serve::config::is_taken(range).ok()?;

@@ -103,7 +103,7 @@ fn restore(look: &Look, restore: &Restore) -> Result<()> {
         timeline::note_restore(record, servers.filter_map(|server| server.address).collect())?;
         refuse_second_cluster(record)
     };
-    restart_around(dir, &[], || {
+    restart_around(dir, &look.flags, || {
         restore::from_place(restore, Some(&look.catalog), &guard)?;
         drop_foreign_address(dir)
     })?;
