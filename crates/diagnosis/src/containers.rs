@@ -193,6 +193,7 @@ fn ended(cluster: &Cluster, pod: &Object, value: &Value, status: &Value) -> Opti
             return with_log(advice, name, is_running);
         }
     }
+    let lasted = cluster.seconds_since(&end["startedAt"]).saturating_sub(cluster.seconds_since(&end["finishedAt"]));
     let is_main = list(&value["spec"]["containers"]).contains(spec);
     let log = format!("kubectl -n {} logs {} -c {name}", &*pod.key.namespace, &*pod.key.name);
     let script = script_fault(cluster, pod, value, spec, code).or_else(|| split_script(spec)).unwrap_or_default();
@@ -204,10 +205,13 @@ fn ended(cluster: &Cluster, pod: &Object, value: &Value, status: &Value) -> Opti
         }
         _ if is_running => None,
         _ if end["reason"] == "StartError" => return not_started(name, spec, text(&end["message"])),
-        (0, "Always") if is_main && is_repeated => advice!(
-            "keeps restarting: container {name} ends by itself with code 0",
-            "give it a command that stays in the foreground, or use a Job"
-        ),
+        // A program that has run for long was more likely stopped, as by `stead down`.
+        (0, "Always") if is_main && is_repeated && (state["waiting"].is_object() || lasted <= START_SECONDS_MAX) => {
+            advice!(
+                "keeps restarting: container {name} ends by itself with code 0",
+                "give it a command that stays in the foreground, or use a Job"
+            )
+        }
         (0, _) => None,
         (_, "Never") => advice!("has failed: container {name} exited with code {code}{script}", "read its log: {log}"),
         _ if !is_repeated => None,
