@@ -6,10 +6,14 @@ use std::fs::{DirBuilder, File};
 use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use rustix::fs::{CWD, RenameFlags};
 use rustix::io::Errno;
+use stead_io::stall;
+
+const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// Dropping this removes the directory.
 pub struct Scratch {
@@ -57,8 +61,11 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        if let Err(error) = stead_io::tree::remove(&self.directory) {
-            crate::complain!("stead: remove {}: {error}", self.directory.display());
+        let directory = self.directory.clone();
+        let shown = self.directory.display().to_string();
+        // A disk that hangs must not hold back the error that says so.
+        if let Err(error) = stall::within(&shown, STALL_MAX, move || stead_io::tree::remove(directory)).flatten() {
+            crate::complain!("stead: remove {shown}: {error}");
         }
     }
 }

@@ -84,7 +84,7 @@ fn mounts_clones_and_downloads_have_deadlines() {
     let extract = "stead backup --extract disk --claim default/data-db-0 --data-dir data --to";
     let frozen = Frozen(cluster);
     let mut download = cluster.shell_within("900", &format!("{extract} mnt-data/found > said 2>&1")).spawn().unwrap();
-    cluster.sh("until find mnt-data/found -name rows | grep .; do :; done; fsfreeze --freeze mnt-data").ok();
+    cluster.sh("until find mnt-data/found.* -name rows | grep .; do :; done; fsfreeze --freeze mnt-data").ok();
     let snapshot = json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshot", "metadata": {"name": "now"},
         "spec": {"source": {"persistentVolumeClaimName": "data-db-0"}}});
     cluster.apply(&snapshot.to_string());
@@ -98,7 +98,7 @@ fn mounts_clones_and_downloads_have_deadlines() {
     start_other_set(cluster);
     cluster.sh(&format!("{extract} elsewhere")).ok();
     within(cluster, 600, "the clone", "kubectl get events | grep 'ProvisioningFailed.*now.*does not respond'");
-    within(cluster, 200, "the download", "grep 'mnt-data/found.* does not respond' said");
+    within(cluster, 200, "the download", "grep 'repository .*mnt-data/found.* does not respond' said");
 
     drop(frozen);
     assert!(!download.wait().unwrap().success());
