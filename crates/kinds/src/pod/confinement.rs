@@ -7,6 +7,8 @@ use crate::defaulting::put;
 
 const OWN_VOLUMES: [&str; 8] =
     ["configMap", "secret", "projected", "downwardAPI", "emptyDir", "image", "persistentVolumeClaim", "ephemeral"];
+/// The volumes that are the same for each copy of a pod, whatever its name and namespace.
+const SHARED_VOLUMES: [&str; 7] = ["hostPath", "nfs", "iscsi", "fc", "rbd", "cephfs", "glusterfs"];
 /// Those of the Pod Security level baseline, and the three with which databases lock memory and set limits.
 const CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE SETFCAP SETGID \
                             SETPCAP SETUID SYS_CHROOT IPC_LOCK SYS_NICE SYS_RESOURCE";
@@ -33,6 +35,21 @@ pub fn confine(pod: &mut Value) -> Result<Vec<String>, String> {
         }
     }
     Ok(emptied)
+}
+
+/// The name of a volume in which a copy of this pod could write to the original's files.
+pub fn written_shared_volume(pod: &Value) -> Option<&str> {
+    let list = |holder: &Value, field: &str| holder[field].as_array().cloned().unwrap_or_default();
+    let containers = CONTAINERS.iter().flat_map(|field| list(pod, field));
+    let mounts: Vec<Value> = containers.flat_map(|container| list(&container, "volumeMounts")).collect();
+    for volume in pod["volumes"].as_array()? {
+        let is_shared =
+            SHARED_VOLUMES.iter().any(|kind| volume[*kind].is_object() && volume[*kind]["readOnly"] != true);
+        if is_shared && mounts.iter().any(|mount| mount["name"] == volume["name"] && mount["readOnly"] != true) {
+            return volume["name"].as_str();
+        }
+    }
+    None
 }
 
 /// Returns the volume's name.

@@ -14,14 +14,13 @@ use stead_control::names::{
 };
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
+use stead_kinds::pod::confinement::written_shared_volume;
 use stead_planner::selection::is_schedule;
 
 use super::claims::PROVISIONED_BY;
 
 /// Where workloads have the spec of their pods.
 const POD_SPECS: [&str; 3] = ["/spec", "/spec/template/spec", "/spec/jobTemplate/spec/template/spec"];
-/// The volumes of a pod that are the same in each namespace.
-const SHARED_VOLUMES: [&str; 7] = ["hostPath", "nfs", "iscsi", "fc", "rbd", "cephfs", "glusterfs"];
 
 pub fn renamed(backup: &Contents, from: &str, to: &str) -> Contents {
     let mut copy = backup.clone();
@@ -129,21 +128,11 @@ pub fn reason_to_leave_out(kind: &str, object: &Value) -> Option<&'static str> {
         Some("it could take the original's requests")
     } else if pods().any(|pod| pod["hostNetwork"] == true) {
         Some("its pods could take the original's ports on their machines")
-    } else if pods().any(writes_outside) {
+    } else if pods().any(|pod| written_shared_volume(pod).is_some()) {
         Some("its pods could write to the original's files, in a volume without a claim")
     } else {
         None
     }
-}
-
-fn writes_outside(pod: &Value) -> bool {
-    let is_shared = |volume: &&Value| {
-        SHARED_VOLUMES.iter().any(|kind| volume[*kind].is_object() && volume[*kind]["readOnly"] != true)
-    };
-    let shared: Vec<&Value> = list(&pod["volumes"]).iter().filter(is_shared).map(|volume| &volume["name"]).collect();
-    let containers = list(&pod["containers"]).iter().chain(list(&pod["initContainers"]));
-    let mut mounts = containers.flat_map(|container| list(&container["volumeMounts"]));
-    mounts.any(|mount| mount["readOnly"] != true && shared.contains(&&mount["name"]))
 }
 
 /// Takes from a new object what is the original's. Returns what people have to know of that.

@@ -10,6 +10,7 @@ use stead_api::{KindName, Object};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::networkpolicy::separation::{Party, Separation};
+use stead_kinds::pod::confinement::written_shared_volume;
 use stead_kinds::stead::set_backup::SetBackup;
 use stead_kinds::stead::set_restore::RestoreSpec;
 
@@ -50,6 +51,13 @@ pub fn prepare(
                 "pods with hostNetwork cannot be kept apart from the original: run `{}`, or set spec.reachOriginal",
                 source.sandbox_command()
             ));
+        }
+        // All replicas of the original share it too, so it is often for logs, and no reason to refuse.
+        if let Some(volume) = written_shared_volume(pod) {
+            let command = source.sandbox_command();
+            let text =
+                format!("the copy can write to the original's files in volume {volume}; `{command}` rules that out");
+            plan.note(Note::warning(&restore.key, "SharedVolume", text));
         }
         plan.note(Note::normal(&restore.key, "KeptApart", source.warning()));
         if source.namespace == namespace {

@@ -117,3 +117,20 @@ fn a_copy_in_the_network_of_its_machine_waits_for_its_owner() {
     let actions = (restore::CONTROLLER.reconcile)(&world.view(), &key).actions;
     assert!(matches!(actions[..], [Action::Update { .. }]), "{actions:?}");
 }
+
+#[test]
+fn a_copy_that_can_write_to_the_files_of_its_original_gets_a_warning() {
+    for (is_read_only, warns) in [(false, true), (true, false)] {
+        let mut world = World::of("sts db");
+        let mut set = world.view().get(STATEFUL_SET, "default", "db").unwrap().value();
+        let pod = &mut set["spec"]["template"]["spec"];
+        pod["volumes"] = json!([{"name": "wal", "nfs": {"server": "nas", "path": "/wal"}}]);
+        pod["containers"] = json!([{"volumeMounts": [{"name": "wal", "readOnly": is_read_only}]}]);
+        add(&mut world, SET_BACKUP, "b", json!({"statefulSet": "db"}), json!({"phase": "Ready", "statefulSet": set}));
+        let key = add(&mut world, SET_RESTORE, "copy", json!({"backup": "b"}), json!({}));
+        let guarded = finalizers::with(world.view().at(&key).unwrap(), "stead.local/unfinished-restore");
+        world.put(SET_RESTORE, guarded);
+        let notes = (restore::CONTROLLER.reconcile)(&world.view(), &key).events;
+        assert_eq!(notes.iter().any(|(_, note)| note.message.contains("files in volume wal")), warns);
+    }
+}
