@@ -8,6 +8,7 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use stead_json::Value;
+use stead_kinds::stead::set_backup::BackupStatus;
 
 use crate::claims::Claims;
 use crate::clusters::Identity;
@@ -90,6 +91,14 @@ impl History {
     pub fn notes(self, cluster: &str, claim: &str) -> impl Iterator<Item = Note> {
         self.0.into_iter().map(move |restore| Note { cluster: cluster.into(), claim: claim.into(), restore })
     }
+}
+
+/// Whether a restore or a choice between copies has since given up the data of this backup.
+///
+/// `claim` finds a claim of the backup's namespace by its name.
+pub fn is_given_up(backup: &BackupStatus, claim: impl Fn(&str) -> Option<Value>) -> bool {
+    let Some(time) = backup.time() else { return false };
+    backup.volumes.iter().filter_map(|volume| claim(&volume.claim)).any(|claim| History::of(&claim).gives_up(time))
 }
 
 impl fmt::Display for History {

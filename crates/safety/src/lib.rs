@@ -68,6 +68,9 @@ pub struct Proof {
     pub lacks_check: bool,
     pub time: Timestamp,
     pub restore_seconds: Option<u64>,
+    /// The backup that it has tried, unless a later drill has replaced that record.
+    #[serde(default)]
+    pub backup: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use stead_api::{Object, Quantity};
-use stead_control::facts::backup::DRILL_REQUEST;
+use stead_control::facts::backup::{self, DRILL_REQUEST};
 use stead_control::names::{REPOSITORY, SET_BACKUP};
 use stead_json::{Value, json};
 use stead_kinds::patch;
@@ -93,9 +93,15 @@ fn advice(subject: &Subject, effect: &str, command: String) -> Step {
     Step { verb: "Read".into(), subject: subject.name.clone(), effect: effect.into(), command, writes: Vec::new() }
 }
 
-fn add_repository(subject: &Subject) -> Step {
+fn add_repository(objects: &Snapshot, subject: &Subject) -> Step {
+    let mut name = "offsite".to_owned();
+    let mut number = 1;
+    while objects.find(REPOSITORY, "", &name).is_some() {
+        number += 1;
+        name = format!("offsite-{number}");
+    }
     let effect = "Names a bucket for backups, against the loss of a machine or the site.";
-    advice(subject, effect, "stead repository add offsite s3://BUCKET/PATH".into())
+    advice(subject, effect, format!("stead repository add {name} s3://BUCKET/PATH"))
 }
 
 /// A claim outside of a StatefulSet is backed up with its workload, or with the whole cluster.
@@ -114,7 +120,7 @@ pub fn of_lone_claim(
     if facts.storage != Storage::Fixed
         && let Some(schedule) = schedule_among(backups, true)
     {
-        return Vec::from_iter(follow_up(subject, schedule, backups));
+        return Vec::from_iter(follow_up(objects, subject, schedule, backups));
     }
     let has_copy = has_copy_against(subject, Hazard::LostSite);
     let has_schedule = |one: &Object| RepositorySpec::of(one).is_ok_and(|spec| spec.cluster_backups.is_some());
@@ -140,7 +146,7 @@ pub fn of_lone_claim(
     if facts.storage != Storage::Fixed && !has_copy_against(subject, Hazard::Delete) {
         all.push(snapshot(subject));
     }
-    all.extend((!has_copy).then(|| add_repository(subject)));
+    all.extend((!has_copy).then(|| add_repository(objects, subject)));
     all
 }
 
@@ -187,10 +193,10 @@ pub fn of_set(objects: &Snapshot, places: &Places, set: &Subject, backups: &[&Ob
     match schedule_among(backups, repository.is_some()) {
         None if has_wider_schedule(objects, &target) => {}
         None => all.push(protect(&Protection { target, repository })),
-        Some(schedule) => all.extend(follow_up(set, schedule, backups)),
+        Some(schedule) => all.extend(follow_up(objects, set, schedule, backups)),
     }
     if repository.is_none() && !has_copy_against(set, Hazard::LostSite) {
-        all.push(add_repository(set));
+        all.push(add_repository(objects, set));
     }
     all
 }
@@ -223,7 +229,7 @@ fn protect(protection: &Protection) -> Step {
 }
 
 /// What is left to do for an application that has a schedule.
-fn follow_up(set: &Subject, schedule: &Object, backups: &[&Object]) -> Option<Step> {
+fn follow_up(objects: &Snapshot, set: &Subject, schedule: &Object, backups: &[&Object]) -> Option<Step> {
     let namespace = &set.namespace;
     let SetBackup { spec, status } = SetBackup::of(schedule).ok()?;
     let protection = Protection {
@@ -261,7 +267,7 @@ fn follow_up(set: &Subject, schedule: &Object, backups: &[&Object]) -> Option<St
     }
     // The result on a schedule outlasts the backup that it has tried.
     let ready = backups.iter().copied().filter(|backup| Phase::of(backup) == Phase::Ready);
-    let newest = ready.max_by_key(|backup| backup.meta.creation_timestamp)?;
+    let newest = ready.max_by_key(|one| (!backup::is_given_up(objects, one), one.meta.creation_timestamp))?;
     let tried = if status.last_successful_time.is_some() || status.drill_error.is_some() { schedule } else { newest };
     let name = &tried.key.name;
     let version = tried.value()["metadata"]["resourceVersion"].clone();

@@ -205,9 +205,9 @@ fn proof(backups: &[&Object]) -> Option<Proof> {
     let newest = all.max_by_key(|one| one.status.last_proven_restore_time)?;
     let lacks_check = !newest.is_proven();
     let newest = newest.status;
-    let seconds = if newest.drill.phase == Some(DrillPhase::Passed) { newest.drill.restore_seconds } else { None };
-    let restore_seconds = seconds.and_then(|seconds| u64::try_from(seconds).ok());
-    Some(Proof { time: newest.last_proven_restore_time?, restore_seconds, lacks_check })
+    let passed = Some(newest.drill).filter(|drill| drill.phase == Some(DrillPhase::Passed)).unwrap_or_default();
+    let restore_seconds = passed.restore_seconds.and_then(|seconds| u64::try_from(seconds).ok());
+    Some(Proof { time: newest.last_proven_restore_time?, restore_seconds, lacks_check, backup: passed.backup })
 }
 
 fn bypass(set: &Value, fill: Option<Fill>) -> Option<String> {

@@ -101,6 +101,13 @@ fn a_replica_counts_while_its_machine_is_ready() {
 }
 
 #[test]
+fn the_advice_for_a_new_repository_has_a_free_name() {
+    let world = &mut world();
+    change(world, REPOSITORY, "offsite", json!({"spec": {"url": "s3://a", "namespaces": ["other"]}}));
+    assert_eq!(set(world).steps[1].command, "stead repository add offsite-2 s3://BUCKET/PATH");
+}
+
+#[test]
 fn the_steps_lead_to_a_proven_backup() {
     let world = &mut world();
     change(world, REPOSITORY, "foreign", json!({"spec": {"url": "s3://a", "namespaces": ["other"]}}));

@@ -4,10 +4,10 @@ use stead_api::{Key, Object};
 use stead_apiserver::admission::DRILL_OF;
 pub use stead_apiserver::admission::RETAINED_ID;
 pub use stead_apiserver::admission::{DRILL_REQUEST, HOOKS_ONLY};
-use stead_kinds::stead::set_backup::BackupSpec;
+use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus};
 use stead_store::Snapshot;
 
-use crate::facts::names::{NAMESPACE, SET_BACKUP, STATEFUL_SET};
+use crate::facts::names::{CLAIM, NAMESPACE, SET_BACKUP, STATEFUL_SET};
 use crate::facts::ordinal::ordinal_in;
 use crate::facts::owner::OwnerId;
 
@@ -50,6 +50,12 @@ pub fn drill_of(namespace: &Object) -> Option<Key> {
 pub fn home_of<'a>(snapshot: &'a Snapshot, namespace: &'a str) -> &'a str {
     let owner = snapshot.find(NAMESPACE, "", namespace).and_then(|found| found.meta.annotation(DRILL_OF));
     owner.and_then(|text| text.split_once('/')).map_or(namespace, |(home, _)| home)
+}
+
+/// A restore passes such a backup over, so a drill of it would prove the wrong data.
+pub fn is_given_up(snapshot: &Snapshot, backup: &Object) -> bool {
+    let claim = |name: &str| Some(snapshot.find(CLAIM, &backup.key.namespace, name)?.value());
+    stead_planner::history::is_given_up(&BackupStatus::of(backup), claim)
 }
 
 pub fn is_in_drill(snapshot: &Snapshot, object: &Object) -> bool {

@@ -7,11 +7,12 @@ use anyhow::{Context, Result, bail, ensure};
 use stead_cli::flags::Drill;
 use stead_client::{Client, Error, encoded};
 use stead_control::facts::backup::DRILL_REQUEST;
-use stead_control::names::SET_BACKUP;
+use stead_control::names::{CLAIM, SET_BACKUP};
 use stead_json::{Value, json};
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::drill::DrillPhase;
 use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
+use stead_planner::history::is_given_up;
 
 use crate::commands::restore::arguments;
 use crate::terminal::progress::during;
@@ -20,7 +21,7 @@ use crate::{complain, tell};
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 const REMOVED_WITHIN: Duration = Duration::from_secs(120);
 
-/// Tries the newest backup of an application, with the check of its schedule.
+/// Tries the newest backup of an application whose data was not given up, with the check of its schedule.
 pub fn of_target(asked: &Drill) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
     let target = arguments::target(&asked.target, asked.namespace.as_deref(), data_dir)?;
@@ -36,8 +37,10 @@ pub fn of_target(asked: &Drill) -> Result<()> {
             own.push((object["metadata"]["name"].as_str().unwrap_or_default().to_owned(), backup));
         }
     }
-    let newest =
-        own.iter().filter(|(_, one)| one.status.phase == Phase::Ready).max_by_key(|(_, one)| one.status.time());
+    let claims = Client::new(data_dir).objects_in(CLAIM, namespace)?;
+    let claim = |name: &str| claims.iter().find(|claim| claim["metadata"]["name"] == name).cloned();
+    let ready = own.iter().filter(|(_, one)| one.status.phase == Phase::Ready);
+    let newest = ready.max_by_key(|(_, one)| (!is_given_up(&one.status, claim), one.status.time()));
     let newest = newest
         .with_context(|| format!("no backup of {target} is Ready; `stead backup {}` takes one", target.arguments()))?;
     let schedules = own.iter().filter(|(_, one)| one.spec.schedule.is_some() && one.spec.is_like(&newest.1.spec));

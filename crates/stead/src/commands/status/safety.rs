@@ -62,7 +62,8 @@ fn proof(subject: &Subject, now: Timestamp) -> Option<String> {
     if proof.lacks_check {
         return Some(format!("a restore started {age} ago{took}, but no check has read its data"));
     }
-    Some(format!("a restore was proven {age} ago{took}"))
+    let backup = proof.backup.as_ref().map(|name| format!(", from backup {name}")).unwrap_or_default();
+    Some(format!("a restore was proven {age} ago{took}{backup}"))
 }
 
 fn fullest(subject: &Subject, now: Timestamp) -> Option<String> {

@@ -30,7 +30,7 @@ pub use self::namespace::rules_of;
 use super::on_refusal;
 use crate::controllers::storage::volume::directory;
 use crate::controllers::storage::volume::search::promised;
-use crate::facts::backup::{DRILL, SANDBOX_DELETED, drill_of, schedule_of};
+use crate::facts::backup::{DRILL, SANDBOX_DELETED, drill_of, is_given_up, schedule_of};
 use crate::facts::names::{
     CLAIM, CONFIG_MAP, NAMESPACE, NETWORK_POLICY, POD, SECRET, SET_BACKUP, SET_RESTORE, STATEFUL_SET,
 };
@@ -126,7 +126,9 @@ impl<'a> Drill<'a> {
                 && SetBackup::of(backup).is_ok_and(|other| other.spec.is_like(&self.spec))
         };
         let all = self.view.list(SET_BACKUP, &self.owner.key.namespace);
-        all.filter(is_alike).max_by_key(|backup| unless_future(BackupStatus::of(backup).time(), self.view.now))
+        all.filter(is_alike).max_by_key(|backup| {
+            (!is_given_up(self.view.snapshot, backup), unless_future(BackupStatus::of(backup).time(), self.view.now))
+        })
     }
 
     fn is_due(&mut self) -> bool {

@@ -190,6 +190,23 @@ fn a_requested_drill_takes_a_backup_that_was_taken_by_hand() {
 }
 
 #[test]
+fn a_requested_drill_passes_over_data_that_was_given_up() {
+    let mut world = world("pvc own");
+    for (name, time) in [("kept", "1960-01-01T00:00:00Z"), ("given-up", "1962-01-01T00:00:00Z")] {
+        let mut status = saved(json!({}));
+        status["startTime"] = json!(time);
+        let metadata = json!({"name": name, "namespace": "default", "uid": name});
+        world.put(SET_BACKUP, json!({"metadata": metadata, "spec": {"statefulSet": "db"}, "status": status}));
+    }
+    let history = json!({stead_planner::history::RESTORED: "1961-01-01T00:00:00Z at 1963-01-01T00:00:00Z"});
+    change(&mut world, &Key::new(CLAIM, "default", "own"), json!({"metadata": {"annotations": history}}));
+    let schedule = json!({"metadata": {"annotations": {DRILL_REQUEST: "1"}}, "spec": {"schedule": "@daily"},
+        "status": {"phase": null}});
+    change(&mut world, &key(), schedule);
+    assert_eq!(step(&mut world)["drill"]["backup"], "kept");
+}
+
+#[test]
 fn a_confined_set_has_nothing_of_the_node_or_the_original() {
     let saved = |pod| BackupStatus::of_value(&json!({"status": saved(pod)}));
     let claim = |name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}});
