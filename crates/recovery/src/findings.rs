@@ -17,6 +17,8 @@ pub struct Findings {
     pub backup: Option<Saved>,
     /// For an empty machine: what each application loses that comes from another backup than that.
     pub applications: Vec<String>,
+    /// The known places with backups that could not be read.
+    pub unreadable: Vec<String>,
     /// What the choice of backups has passed over or doubts.
     pub remarks: Vec<String>,
     /// Another server that takes writes.

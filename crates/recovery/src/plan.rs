@@ -92,8 +92,11 @@ impl<'a> Planner<'a> {
                 None if self.found.volumes.iter().any(|volume| volume.node == *name) => {}
                 None if self.found.machines.is_empty() => {}
                 None => {
+                    let nodes = Vec::from_iter(self.found.machines.iter().map(|machine| machine.name.as_str()));
                     return Err(format!(
-                        "--lost names {name}, which is no node, or is given up already; `stead token create --print-join-command` lets a new machine join"
+                        "--lost names {name}, which is no node, or is given up already; the nodes are {}. \
+                         `stead token create --print-join-command` lets a new machine join",
+                        nodes.join(", ")
                     ));
                 }
             }
@@ -259,6 +262,11 @@ impl<'a> Planner<'a> {
             (_, Some(other), _) => format!(
                 "has a copy of unknown age on node {other}: `stead volume adopt {name} --node {other}` uses it; move \
                  that directory away to get the backup"
+            ),
+            (_, None, None) if !self.found.unreadable.is_empty() => format!(
+                "is in no backup that could be read, so its pods wait: mount or repair {} and run this again, bring node \
+                 {node} back with its disk, or {NAME_A_BACKUP}",
+                self.found.unreadable.join(" and ")
             ),
             (_, None, None) => format!(
                 "is in no backup that was found, so its pods wait: bring node {node} back with its disk, {NAME_A_BACKUP}, \

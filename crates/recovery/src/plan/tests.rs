@@ -32,6 +32,16 @@ fn outline(found: &Findings, lost: &[&str]) -> String {
 }
 
 #[test]
+fn nobody_is_told_to_start_empty_while_a_repository_cannot_be_read() {
+    let mut found = site(Here::Works, [Answers, Answers, Silent]);
+    found.volumes[3].backup = None;
+    assert!(outline(&found, &[]).contains("EMPTY"));
+    found.unreadable.push("local:/mnt/backups".into());
+    let said = outline(&found, &[]);
+    assert!(said.contains("mount or repair local:/mnt/backups") && !said.contains("EMPTY"), "{said}");
+}
+
+#[test]
 fn only_silent_or_named_machines_are_given_up() {
     let found = site(Here::Works, [Answers, Idle, Silent]);
     assert_eq!(outline(&found, &[]), "-d d>a");

@@ -85,7 +85,10 @@ fn of_machine(server: &Server) -> Vec<Problem> {
     // Without objects, only this machine's archives are listed.
     for archive in schedules::all(&Snapshot::default(), server.admin.data_dir.get()) {
         let subject = format!("backup to {} on {own}", archive.name);
-        let way_out = format!("if you have given that place up, remove {} from the data directory", schedules::FILE);
+        let way_out = format!(
+            "back up to it again, or if you have given that place up, remove {} from the data directory",
+            schedules::FILE
+        );
         all.extend(archive.trouble.map(|why| Problem::new("BackupFailing", &subject, format!("{why}; {way_out}"))));
     }
     all

@@ -125,7 +125,10 @@ fn perform(asked: &Backup) -> Result<()> {
         (_, Some(file), ..) => verify(file),
         (.., Some(directory), _) => {
             if !directory.exists() && !directory.as_os_str().as_encoded_bytes().contains(&b'/') {
-                let name = directory.display();
+                let name = directory.to_string_lossy();
+                if let Some(meant) = super::missing::repository_like(Client::new(&asked.cluster.data_dir), &name) {
+                    bail!("there is no repository {name}; did you mean {meant}? For a directory, write ./{name}");
+                }
                 complain!("stead: there is no repository {name}, so this makes a directory for archives of that name");
             }
             schedule::repeat(asked, &std::path::absolute(directory)?.display().to_string(), || {

@@ -17,6 +17,7 @@ use stead_transfer_io::session::Session;
 use super::backup::{identity, repository, workspace_with_server};
 use super::catalog::entry::{Entry, Holder};
 use super::catalog::{Catalog, Query, read_or_mark};
+use super::missing;
 use super::restore::arguments;
 use crate::terminal::table::Table;
 use crate::{complain, tell};
@@ -91,6 +92,10 @@ pub fn run(asked: &Backups) -> Result<()> {
     }
     if asked.output.is_some() {
         tell!("{}", serde_json::to_string_pretty(&rows)?);
+    } else if rows.is_empty()
+        && let Some(question) = missing::namesakes(Client::new(data_dir), &target)
+    {
+        complain!("There are no backups of {}; {question}", target.arguments());
     } else if rows.is_empty() {
         let what = if target.is_cluster() { "sts/NAME".into() } else { target.arguments() };
         complain!("There are no backups; `stead protect {what}` takes them regularly.");

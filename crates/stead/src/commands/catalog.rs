@@ -67,6 +67,8 @@ pub struct Catalog {
     pub entries: Vec<Entry>,
     /// Why a place could not be read.
     pub troubles: Vec<String>,
+    /// Those places.
+    pub unreadable: Vec<String>,
     /// If only these places may supply the backup of the whole cluster.
     pub base_places: Option<BTreeSet<String>>,
     /// Whose backups these are.
@@ -100,6 +102,11 @@ impl Catalog {
             return self.add_repository(&access, backups);
         }
         let path = Path::new(place);
+        ensure!(
+            place.contains(['/', '.']) || path.exists(),
+            "there is no repository or file {place}; `kubectl get backuprepositories` lists the names, and without a \
+             cluster it takes a URL such as local:/DIRECTORY or s3://BUCKET/PATH"
+        );
         self.add(entry::archives_at(path)?);
         if path.is_dir() {
             self.notes.extend(notes::in_directory(path)?);
@@ -140,14 +147,19 @@ impl Catalog {
             }
             let opened = during("opening the repository", |watcher| access.open(false, watcher));
             if let Err(error) = opened.and_then(|(access, backups)| self.add_repository(&access, backups)) {
-                self.troubles.push(format!("{} cannot be read: {error:#}", access.url));
+                self.note_unreadable(&access.url, &error);
             }
         }
         for place in other_places(&self.query.data_dir, repositories) {
             if let Err(error) = self.add_place(&place) {
-                self.troubles.push(format!("{place} cannot be read: {error:#}"));
+                self.note_unreadable(&place, &error);
             }
         }
+    }
+
+    fn note_unreadable(&mut self, place: &str, error: &anyhow::Error) {
+        self.troubles.push(format!("{place} cannot be read: {error:#}"));
+        self.unreadable.push(place.into());
     }
 
     fn add(&mut self, entries: impl IntoIterator<Item = Entry>) {

@@ -48,6 +48,9 @@ pub fn run(asked: &Delete) -> Result<()> {
     rights::check(data_dir)?;
     super::sandbox::refuse_as_cluster(data_dir)?;
     if !data_dir.join("cluster.json").exists() {
+        if data_dir.join(lifecycle::UNFINISHED_RESTORE).exists() {
+            return super::restore::give_up(data_dir);
+        }
         return lifecycle::delete(data_dir, asked.kubeconfig.as_deref());
     }
     let mut kept = Vec::new();

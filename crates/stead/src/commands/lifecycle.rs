@@ -51,12 +51,12 @@ pub fn up(up: &Up) -> Result<Merged> {
     let client = Client::new(data_dir);
     up.minikube.notes.iter().for_each(|note| complain!("stead: {note}"));
     require_answer(data_dir)?;
-    if up.server.wants_ha()
+    let moves_to_etcd = up.server.wants_ha()
         && client.is_up()
         && description(data_dir)["etcd"].is_null()
         && !rights::is_foreign(data_dir)
-        && !Running::of(data_dir)?.is_service
-    {
+        && !Running::of(data_dir)?.is_service;
+    if moves_to_etcd {
         in_force::understood(&up.server.words())?;
         restart_around(data_dir, &up.server.words(), || Ok(()))?;
         tell!("the objects are in etcd now; no pod was stopped");
@@ -75,8 +75,9 @@ pub fn up(up: &Up) -> Result<Merged> {
             tell!("{why}\n{NOT_SERVING}");
             return Ok(running);
         }
+        let already = if moves_to_etcd { "" } else { " already" };
         tell!(
-            "stead is up already: {} (context {}); `stead status` tells more, `stead down` stops it",
+            "stead is up{already}: {} (context {}); `stead status` tells more, `stead down` stops it",
             running.server,
             running.context
         );
@@ -156,8 +157,10 @@ pub const UNFINISHED_RESTORE: &str = "restore.unfinished";
 pub fn refuse_unfinished_restore(data_dir: &Path) -> Result<()> {
     anyhow::ensure!(
         !data_dir.join(UNFINISHED_RESTORE).exists() || data_dir.join("cluster.json").exists(),
-        "a restore into {} has not finished; wait for it, or run `stead restore` again. For an empty cluster, remove {UNFINISHED_RESTORE} there",
-        data_dir.display()
+        "a restore into {} has not finished; wait for it, or repeat your `stead recover` or `stead restore`. \
+         `stead delete{}` gives it up",
+        data_dir.display(),
+        stead_client::profile::place(data_dir)
     );
     Ok(())
 }

@@ -63,6 +63,9 @@ pub fn run(mut asked: Recover) -> Result<()> {
         let mut plan = plan(&look.found, &wishes);
         left_over.extend_from_slice(&look.obstacles);
         plan.obstacles.extend_from_slice(&left_over);
+        if taken.is_empty() && !is_resumed && plan.steps.is_empty() {
+            plan.obstacles.extend(look.advice_on_other_clusters(&asked));
+        }
         if taken.is_empty() || plan.steps.iter().any(|step| !agreed.contains(step)) {
             show::findings(&look);
             if taken.is_empty() && is_plain_call_of_script(&asked) && steps::go_on_as_scripts_expect(&asked, &look)? {
@@ -127,8 +130,8 @@ fn finish(asked: &Recover, look: &Look, mut plan: Plan, taken: &[Step]) -> Resul
     for step in &plan.steps {
         match (steps::take(asked, look, step), step) {
             (Err(error), Step::RestoreVolume(restore)) => plan.obstacles.push(format!(
-                "claim {} is not restored: {error:#}; run `stead recover` again, if need be with --onto or --backup",
-                restore.claim
+                "claim {} is not restored on node {}: {error:#}; run `stead recover` again, if need be with --onto or --backup",
+                restore.claim, restore.onto
             )),
             (outcome, _) => outcome?,
         }

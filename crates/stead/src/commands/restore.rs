@@ -91,7 +91,7 @@ pub fn run(mut asked: Restore, guard: Guard) -> Result<()> {
             && from.is_none()
             && !(asked.dry_run || asked.no_undo)
             && (!asked.yes || into_namespace.is_some()),
-        "these flags are for an application such as sts/db or ns/shop"
+        "these flags are for an application such as sts/db or ns/shop; name its kind, too"
     );
     arguments::resolve(&mut asked.file, &asked.cluster.data_dir);
     from_place(&asked, None, guard)
@@ -159,6 +159,18 @@ pub fn from_place(asked: &Restore, chosen: Option<&Catalog>, guard: Guard) -> Re
         complain!("{name} has the cluster; start it with `stead up{flag}`");
     }
     completeness
+}
+
+/// Removes what the restore of a cluster has left when it was killed.
+pub fn give_up(data_dir: &Path) -> Result<()> {
+    let name = data_dir.display();
+    let turn = fs::File::open(data_dir)?;
+    ensure!(turn.try_lock().is_ok(), "a restore into {name} is under way, so nothing is deleted");
+    remove_leftovers(data_dir)?;
+    remove_empty_directories(data_dir);
+    fs::remove_file(data_dir.join(UNFINISHED_RESTORE))?;
+    crate::tell!("the files of the unfinished restore into {name} are removed");
+    Ok(())
 }
 
 /// Whether a directory has nothing but empty directories, down to a depth.

@@ -135,6 +135,7 @@ fn picture(asked: &flags::Status) -> Result<Picture> {
     let mut lines = Vec::new();
     if !client.is_up() {
         super::lifecycle::data_disk::require(data_dir)?;
+        super::lifecycle::refuse_unfinished_restore(data_dir)?;
         if let Some(advice) = stead_serve::machines::taken_out::advice(data_dir) {
             bail!("stead is down, because {advice}");
         }
@@ -250,7 +251,8 @@ fn backup_lines(own: &Status) -> Vec<String> {
         lines.extend(one.trouble.as_deref().map(|why| format!("problem   {name}: {why}")));
         if let Some(drills) = &one.drills {
             let seen = if drills.lacks_check { "started" } else { "proven" };
-            lines.push(format!("drills    {name}: last {seen} restore {}", shown(drills.last_success)));
+            let remark = if drills.last_success.is_none() { " (by this schedule)" } else { "" };
+            lines.push(format!("drills    {name}: last {seen} restore {}{remark}", shown(drills.last_success)));
             lines.extend(drills.trouble.iter().map(|why| format!("problem   {name}: the drill has failed: {why}")));
         }
     }

@@ -165,6 +165,8 @@ fn a_set_goes_back_in_time_and_forth_again() {
     has(cluster, "db-0", "morning");
     cluster.stead("backups sts/db -n shop").says("has data that was given up");
     cluster.stead("backups sts/db -n shop").says("what a restore has replaced");
+    cluster.stead("backups sts/db 2>&1").says("did you mean `-n shop`?");
+    assert!(cluster.stead("restore sts/db --yes").fails().contains("did you mean `-n shop`?"));
     let undo = said.lines().find_map(|line| line.strip_prefix("To undo this:")).unwrap();
     cluster.sh(&format!("{undo} --yes")).ok();
     has(cluster, "db-0", "evening");
@@ -228,6 +230,8 @@ fn an_operators_deployment_comes_back_on_an_empty_machine() {
     cluster.stead(&format!("protect wiki/w -n shop --to {url} --schedule @yearly")).ok();
     cluster.eventually("kubectl -n shop get setbackups | grep Ready");
     cluster.stead("verify offsite").says("is intact: 1 backups");
+    assert!(cluster.stead("backup --to ofsite").fails().contains("did you mean offsite?"));
+    assert!(cluster.stead("backups --from ofsite").fails().contains("there is no repository or file ofsite"));
     assert!(cluster.stead("restore offsite -n shop").fails().contains("nothing was restored"));
     write(cluster, "deploy/wiki", "second");
     set_leader("b");
@@ -247,6 +251,10 @@ fn an_operators_deployment_comes_back_on_an_empty_machine() {
         "on server stead recover --yes --from {url} --credentials {}/safe.env --data-dir data",
         cluster.dir.display()
     );
+    new.sh("on server stead up --data-dir data").ok();
+    let too_early = new.sh(&format!("{recover} 2>&1"));
+    assert!(too_early.code != 0 && too_early.out.contains("makes room for it"), "{too_early}");
+    new.sh("on server stead delete --data-dir data").ok();
     assert!(!new.sh(&recover).says("All steps are taken").contains("no pod gets its old address"));
     has(new, "deploy/wiki", "first");
     assert_eq!(new.value("service kubernetes", "{.spec.clusterIP}"), format!("10.{}.0.1", cluster.network));

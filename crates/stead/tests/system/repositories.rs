@@ -247,7 +247,12 @@ fn a_restored_copy_leaves_the_backups_of_its_original_alone() {
     let original = format!("shop/{:.8}", cluster.value("namespace kube-system", "{.metadata.uid}"));
 
     cluster.stead("delete").ok();
-    cluster.sh("mkfifo stalled; stead restore stalled --data-dir data & until [ -e data/restore.unfinished ]; do sleep 0.1; done; kill -9 $!; wait").ok();
+    let killed = "stead restore stalled --data-dir data & until [ -e data/restore.unfinished ]; do sleep 0.1; done; kill -9 $!; wait";
+    cluster.sh(&format!("mkfifo stalled; {killed}")).ok();
+    refuses(cluster.stead("status").fails(), "has not finished");
+    cluster.stead("delete").says("the unfinished restore");
+    assert_eq!(cluster.sh("ls -A data").ok().trim(), "");
+    cluster.sh(killed).ok();
     refuses(cluster.start("").fails(), "has not finished");
     refuses(cluster.stead("server").fails(), "has not finished");
     restore("--data-dir data 2>&1").says("repository take-over");

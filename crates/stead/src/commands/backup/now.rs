@@ -93,7 +93,12 @@ pub fn await_end(client: Client, key: &Key) -> Result<BackupStatus> {
         match status.phase {
             Phase::Ready => return Ok(status),
             Phase::Failed | Phase::Unavailable => bail!("backup {} has failed: {why}", key.name),
-            Phase::Pending if idle_since.elapsed() > BEGINS_WITHIN => bail!("backup {} still waits: {why}", key.name),
+            Phase::Pending if idle_since.elapsed() > BEGINS_WITHIN => bail!(
+                "backup {name} still waits: {why}. It begins by itself when it can; `kubectl -n {} delete setbackup {name}` \
+                 cancels it",
+                key.namespace,
+                name = key.name
+            ),
             _ => std::thread::sleep(POLL_EVERY),
         }
     }

@@ -18,6 +18,7 @@ use stead_io::channel::Watcher;
 use stead_json::{Value, json};
 use stead_kinds::patch;
 use stead_kinds::stead::repository::RepositoryStatus;
+use stead_transfer::manifest::Gap;
 use stead_transfer::protocol::{Answer, ClusterBackup, Order, unexpected};
 use stead_transfer_io::session::Session;
 
@@ -137,7 +138,10 @@ pub fn write(asked: &Flags, url: &str) -> Result<()> {
     tell!(
         "wrote {name} to {url}: {objects} objects, {volumes} volumes with {mebibytes} MiB, whose pods were paused for {paused} ms"
     );
-    super::tell_gaps(&made.manifest, Duration::from_millis(*paused));
+    // The error below has the real reason for the volumes of a machine that has failed.
+    let mut shown = made.manifest.clone();
+    shown.volumes.retain(|volume| made.failed_uploads.is_empty() || volume.gap() != Some(Gap::Elsewhere));
+    super::tell_gaps(&shown, Duration::from_millis(*paused));
     if let Some(why) = &made.prune_error {
         complain!("stead: the backup is written, but the pruning has failed: {why}");
     }

@@ -63,6 +63,7 @@ impl Look {
         let mut catalog = backups::open(asked, &objects, &workspace.directory().join(RECORD))?;
         let is_of_cluster = |entry: &&Entry| entry.point.scope.is_cluster() && entry.point.damage.is_none();
         found.backup = catalog.entries.iter().find(is_of_cluster).map(backups::saved);
+        found.unreadable.clone_from(&catalog.unreadable);
         let remains = |node: &str| found.machines.iter().any(|one| one.name == node && !wishes.counts_as_lost(one));
         let lost = found.volumes.iter().filter(|volume| volume.is_missing || !remains(&volume.node));
         let lost = lost.map(|volume| volume.claim.clone()).collect();
@@ -73,6 +74,20 @@ impl Look {
         }
         let obstacles = found.volumes.iter().filter_map(|volume| open_choice(dir, volume)).collect();
         Ok(Look { found, catalog, obstacles, flags: Vec::new() })
+    }
+
+    /// What to do if the named place has only the backups of other clusters, as after a `stead up` that came too early.
+    pub fn advice_on_other_clusters(&self, asked: &Recover) -> Option<String> {
+        let place =
+            asked.from.as_ref().filter(|_| self.catalog.entries.is_empty() && !self.catalog.troubles.is_empty())?;
+        let mut advice =
+            format!("to bring back the cluster of {place}, run this again with the --data-dir of an empty directory");
+        if self.found.here == Here::Works && self.found.volumes.is_empty() && self.found.machines.len() <= 1 {
+            let flags = stead_client::profile::place(&asked.cluster.data_dir);
+            advice +=
+                &format!(". If the cluster here has nothing that you need, `stead delete{flags}` makes room for it");
+        }
+        Some(advice)
     }
 
     fn of_empty_machine(asked: &Recover) -> Result<Look> {

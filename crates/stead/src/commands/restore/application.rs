@@ -24,10 +24,10 @@ use super::in_place::{Filling, InPlace};
 use super::owner_status::{self, OwnerStatus};
 use super::part::Part;
 use super::{MANAGER, addresses, arguments, creation};
-use crate::commands::backups;
 use crate::commands::catalog::assembly::Assembly;
 use crate::commands::catalog::entry::{Entry, Holder};
 use crate::commands::catalog::{Catalog, Query, notes};
+use crate::commands::{backups, missing};
 use crate::tell;
 use crate::terminal::confirm::{self, Consent};
 
@@ -151,10 +151,8 @@ impl<'a> Work<'a> {
             let age = before.map(|time| format!(" from before {time}")).unwrap_or_default();
             let remarks: String = work.remarks.iter().map(|remark| format!("\n  {remark}")).collect();
             let as_file = if target.has_built_in_kind() { "" } else { ", and no file has that name" };
-            bail!(
-                "no backup{named}{age} has data of {}{as_file}; `stead backups` lists all{remarks}",
-                target.arguments()
-            );
+            let advice = missing::namesakes(client, target).unwrap_or("`stead backups` lists all".into());
+            bail!("no backup{named}{age} has data of {}{as_file}; {advice}{remarks}", target.arguments());
         }
         Ok(work)
     }

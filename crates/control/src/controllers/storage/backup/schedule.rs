@@ -119,7 +119,9 @@ fn missing_reference(view: &View, namespace: &str, spec: &BackupSpec) -> Option<
         return Some(format!("statefulset {:?} not found", spec.stateful_set));
     }
     let name = spec.repository.as_ref()?;
-    view.get(REPOSITORY, "", name).is_none().then(|| format!("backuprepository {name:?} not found"))
+    view.get(REPOSITORY, "", name)
+        .is_none()
+        .then(|| format!("backuprepository {name:?} not found; `stead repository add` adds it"))
 }
 
 fn hangs(view: &View, backup: &Object, plan: &mut Plan) -> bool {
