@@ -29,6 +29,7 @@ pub fn claim(cluster: &Cluster, claim: &Object, value: &Value) -> Option<Advice>
     let of_volume = |volume: &Object| {
         deleted_node(cluster, volume)
             .or_else(|| missing_data(claim, volume))
+            .or_else(|| being_restored(cluster, volume))
             .or_else(|| no_room_to_grow(cluster, claim, volume))
     };
     volume_of(cluster, claim, value).and_then(of_volume).or_else(|| unbound(cluster, claim, value))
@@ -51,6 +52,16 @@ fn deleted_node(cluster: &Cluster, volume: &Object) -> Option<Advice> {
         "has its data on node {node}, which is no longer in the cluster",
         "add or join that node again; if its disk is lost, `stead recover` restores the claim from a backup"
     )
+}
+
+/// A restore that is under way is no cause for an alert, but it answers the question why the pods wait.
+fn being_restored(cluster: &Cluster, volume: &Object) -> Option<Advice> {
+    if !cluster.is_asked || !directory::is_being_restored(volume) {
+        return None;
+    }
+    let command = volume.meta.annotation(directory::RESTORE_COMMAND).filter(|_| cluster.observer.may_list(VOLUME, ""));
+    let command = command.unwrap_or("stead restore");
+    advice!("is being restored, so its pods wait", "wait for that; if it was interrupted, run `{command}` again")
 }
 
 /// The pods of a closed copy wait and name the cause themselves. The volume has an alert of its own.
@@ -196,7 +207,7 @@ fn unfit_volumes(cluster: &Cluster, claim: &Object) -> Option<Advice> {
     advice!("gets no volume: no PersistentVolume of its class fits: {reasons}", "{next}")
 }
 
-pub fn snapshot(cluster: &Cluster, _: &Object, value: &Value) -> Option<Advice> {
+pub fn snapshot(cluster: &Cluster, snapshot: &Object, value: &Value) -> Option<Advice> {
     let why = value["status"]["error"]["message"].as_str().filter(|_| !cluster.is_new(value))?;
     if let Some(content) = value["spec"]["source"]["volumeSnapshotContentName"].as_str() {
         return advice!(
@@ -205,7 +216,8 @@ pub fn snapshot(cluster: &Cluster, _: &Object, value: &Value) -> Option<Advice> 
              to change them, create it anew"
         );
     }
-    advice!("cannot be restored: {why}", "correct that, or take another snapshot")
+    let deletion = deletion("volumesnapshot", snapshot);
+    advice!("cannot be restored: {why}", "correct that, or take another snapshot and run `{deletion}`")
 }
 
 fn suspended() -> Option<Advice> {
@@ -259,9 +271,16 @@ pub fn backup(cluster: &Cluster, backup: &Object, value: &Value) -> Option<Advic
         (_, Some(why)) if status.phase == Phase::Pending && !cluster.is_new(value) => {
             advice!("has not begun: {why}", "correct that")
         }
-        (_, Some(why)) if status.phase == Phase::Failed && !is_made_up_for(cluster, backup) => failed(why),
+        (_, Some(why)) if status.phase == Phase::Failed && !is_made_up_for(cluster, backup) => {
+            let deletion = deletion("setbackup", backup);
+            advice!("has failed: {why}", "correct that, and take another backup to the same place, or run `{deletion}`")
+        }
         _ => None,
     }
+}
+
+fn deletion(kind: &str, object: &Object) -> String {
+    format!("kubectl -n {} delete {kind} {}", object.key.namespace, object.key.name)
 }
 
 /// Whether a later backup of the same kind has succeeded.

@@ -86,6 +86,23 @@ fn a_claim_without_a_pod_outlives_its_node() {
 }
 
 #[test]
+fn a_restore_explains_why_pods_wait_and_raises_no_alert() {
+    use stead_kinds::persistentvolume::directory::{RESTORE_COMMAND, RESTORING};
+    let volume = stead_json::json!({
+        "metadata": {"annotations": {RESTORING: "1", RESTORE_COMMAND: "stead restore sts/db -n n"}},
+        "spec": {"claimRef": {"namespace": "n", "name": "x", "uid": CLAIM}},
+    });
+    let claim = (CLAIM, "{metadata: {creationTimestamp: THEN}, spec: {volumeName: x}, status: {phase: Bound}}");
+    let objects = [READY, claim, (VOLUME, &volume.to_string())];
+    assert_eq!(findings(&objects), "");
+    let snapshot = &snapshot(&objects);
+    let machine = Machine::default();
+    let cluster = Cluster::new(snapshot, Timestamp::from_second(3600).unwrap(), &machine);
+    let answer = cluster.explain(snapshot.find(CLAIM, "n", "x").unwrap());
+    assert!(answer.items[0].next.contains("run `stead restore sts/db -n n` again"), "{}", answer.items[0].next);
+}
+
+#[test]
 fn missing_data_explains_a_crash_and_a_second_copy_does_not() {
     use stead_kinds::persistentvolume::identity::{Identity, NOTICE, RECORD, Record, State};
     let pod = "
