@@ -74,10 +74,10 @@ fn woken_by_content(_: &View, event: &Event) -> Vec<Key> {
     vec![event.key().clone(), Key::new(SNAPSHOT, part("namespace"), part("name"))]
 }
 
-/// A snapshot may have been waiting for its claim, and its error says whether that is missing or unbound.
+/// A snapshot may have been waiting for its claim, and its error says whether that is missing or has no volume.
 pub(super) fn woken_by_claim(view: &View, event: &Event, link: fn(&Key) -> Link) -> Vec<Key> {
-    let is_news = event.deleted
-        || event.old.as_ref().is_none_or(|old| matching::is_bound(old) != matching::is_bound(&event.object));
+    let has_volume = |claim: &Object| matching::is_bound(claim) && !matching::is_lost(claim);
+    let is_news = event.deleted || event.old.as_ref().is_none_or(|old| has_volume(old) != has_volume(&event.object));
     if is_news { view.index.links.with(&link(event.key())).cloned().collect() } else { Vec::new() }
 }
 
@@ -426,6 +426,23 @@ mod tests {
             .filter(|watch| watch.kind == NODE)
             .flat_map(|watch| (watch.keys)(&view, &event));
         assert_eq!(Vec::from_iter(groups.flat_map(|group| group.keys(&view))), [Key::new(SNAPSHOT, "default", "now")]);
+    }
+
+    #[test]
+    fn a_claim_that_loses_or_regains_its_volume_wakes_the_snapshots_that_wait() {
+        let mut world = world(json!({}));
+        let bound = Arc::clone(world.view().get(CLAIM, "default", "data").unwrap());
+        let mut value = bound.value();
+        value["status"] = json!({"phase": "Lost"});
+        world.put(CLAIM, value);
+        let view = world.view();
+        let lost = view.get(CLAIM, "default", "data").unwrap();
+        for (old, new) in [(&bound, lost), (lost, &bound)] {
+            let event = Event::new(Some(Arc::clone(old)), Arc::clone(new), false);
+            let watches = CONTROLLER.watches.iter().filter(|watch| watch.kind == CLAIM);
+            let woken = Vec::from_iter(watches.flat_map(|watch| (watch.keys)(&view, &event)));
+            assert_eq!(woken, [Key::new(SNAPSHOT, "default", "now")]);
+        }
     }
 
     #[test]
