@@ -59,4 +59,4 @@ pub use subresource::log_query::LogQuery;
 pub use subresource::proxy::{ProxiedServer, ProxyPlan, is_proxied, proxy};
 pub use subresource::scale::scale_of;
 pub use write::memory_quota::bytes_to_present;
-pub use write::replay::permit_connection;
+pub use write::replay::{ASKING_MAX, permit_connection};

@@ -4,6 +4,7 @@
 //! never goes back (`io/clock.rs`). Messages are delivered by true time.
 
 use jiff::{SignedDuration, Timestamp};
+use stead_apiserver::ASKING_MAX;
 
 use crate::checks::Verdict;
 use crate::world::{World, after};
@@ -24,6 +25,12 @@ impl World {
         let span = self.clock_change();
         self.say(&format!("the clock jumps {} s forward", span.as_secs()));
         self.clock_is_ahead += span;
+        self.clock_jumped_at = Some(self.now);
+    }
+
+    /// Whether a jump of the clock may have used up the time of a request that waits for a webhook.
+    pub fn has_clock_just_jumped(&self) -> bool {
+        self.clock_jumped_at.is_some_and(|at| self.now < after(at, ASKING_MAX))
     }
 
     /// Crashes everything and sets the clock back before it starts again.

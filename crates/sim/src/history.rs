@@ -35,6 +35,7 @@ impl World {
         World {
             now,
             clock_is_ahead: SignedDuration::ZERO,
+            clock_jumped_at: None,
             seq: 0,
             queue: BTreeMap::new(),
             trace,

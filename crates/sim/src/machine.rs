@@ -80,8 +80,12 @@ impl Machine {
     }
 }
 
+pub fn runs_to_completion(container: &ContainerRef) -> bool {
+    matches!(&*container.name, "init" | "task")
+}
+
 fn end_of(container: ContainerRef, faults: bool, rng: &mut Rng) -> Option<(ContainerRef, SignedDuration, i32)> {
-    if matches!(&*container.name, "init" | "task") {
+    if runs_to_completion(&container) {
         let code = i32::from(faults && rng.percent(20));
         return Some((container, rng.millis(10, 500), code));
     }

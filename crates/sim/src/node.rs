@@ -8,7 +8,7 @@ use stead_node::{Input, NodeAgent, Output, node_user};
 
 use crate::Sabotage;
 use crate::checks::{Verdict, machines};
-use crate::machine::{Machine, short, show, show_observation};
+use crate::machine::{Machine, runs_to_completion, short, show, show_observation};
 use crate::parts::{From, Sender};
 use crate::server::show_target;
 use crate::world::{Message, World, after};
@@ -44,7 +44,7 @@ impl World {
                 self.say(&format!("node {node}: {} was done at the last moment", show(&action)));
                 self.nodes[node].machine.fake.perform(action.clone(), now);
                 self.check_machines()?;
-                self.end_init(node, action);
+                self.schedule_completion(node, action);
             }
         }
         if reboots {
@@ -57,10 +57,10 @@ impl World {
         Ok(())
     }
 
-    /// Schedules the end of an init container that was started by the last action.
-    fn end_init(&mut self, node: usize, action: Action) {
+    /// Schedules the end of a container that runs to completion, if the last action has started one.
+    fn schedule_completion(&mut self, node: usize, action: Action) {
         let Action::EnsureContainer(spec) = action else { return };
-        if spec.container.name == "init" {
+        if runs_to_completion(&spec.container) {
             let boot = self.nodes[node].machine.boot;
             let span = SignedDuration::from_millis(100);
             self.send_in(span, Message::Ends(node, boot, spec.container.clone(), 0));

@@ -326,6 +326,7 @@ impl World {
         match &answer {
             Ok(body) => disk::answered(body, self.server.told)?,
             Err(status) if status.code < 500 || self.server.has_outage && matches!(status.code, 503 | 504) => {}
+            Err(status) if status.code == 504 && self.has_clock_just_jumped() => {}
             Err(status) => return violated(&checks::HEALTHY, format!("a write was answered with {status:?}")),
         }
         self.answer(sender, answer);

@@ -56,6 +56,8 @@ pub struct World {
     pub now: Timestamp,
     /// How far the machines' clock is ahead of true time.
     pub clock_is_ahead: SignedDuration,
+    /// The true time of the clock's last jump forward.
+    pub clock_jumped_at: Option<Timestamp>,
     pub seq: u64,
     pub queue: BTreeMap<(Timestamp, u64), Message>,
     pub rng: Rng,
