@@ -161,9 +161,8 @@ impl Run {
                 machine.up();
             }
             // The boot id is the same, so the containers count as crashed, and would wait longer each time.
-            Fault::PowerCut if machine.server().is_some() => {
-                drop(machine.sh("kubectl -n m delete pods --all --wait=false"))
-            }
+            // The pods have to be gone before the next attempt, because a backup's hook fails in a pod that stops.
+            Fault::PowerCut if machine.server().is_some() => drop(machine.sh("kubectl -n m delete pods --all")),
             _ => {}
         }
     }

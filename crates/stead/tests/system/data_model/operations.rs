@@ -257,7 +257,11 @@ impl Run {
             self.machine.sh("kubectl delete namespace m");
             self.model = Model::default();
         }
-        self.attempt(fault, &format!("stead restore --data-dir data -n m {file}"), |_, _| {});
+        // A restore fails if nothing is missing. The oracle then checks that this is true.
+        let command = format!(
+            "stead restore --data-dir data -n m {file} 2> said || grep -q 'nothing was restored' said || ! cat said >&2"
+        );
+        self.attempt(fault, &command, |_, _| {});
         self.model.restore(&archived);
         Some(())
     }
