@@ -20,7 +20,7 @@ use super::attach::csi_of;
 use super::csi_group_snapshot;
 use super::csi_snapshot::{self, is_left_to_others};
 use super::directory::{COPY_OF, DIRECTORY_ERROR, DIRECTORY_MADE, is_directory, serves, volume_of};
-use super::snapshot::{content_of, fail, woken_by_claim};
+use super::snapshot::{content_of, fail, woken_by_claim, woken_by_volume};
 use crate::facts::backup::MANAGED_BY;
 use crate::facts::names::{
     CLAIM, DIRECTORY_PROVISIONER, GROUP_CLASS, GROUP_CONTENT, GROUP_SNAPSHOT, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME,
@@ -41,12 +41,8 @@ pub const CONTROLLER: Controller = Controller {
             kind: SNAPSHOT,
             keys: |view, event| group_of(view, &event.object).map(|group| group.key.clone()).into_iter().collect(),
         },
-        Watch {
-            kind: CLAIM,
-            keys: |view, event| {
-                woken_by_claim(view, event, |claim| Link::UnfinishedIn(GROUP_SNAPSHOT, claim.namespace.clone()))
-            },
-        },
+        Watch { kind: CLAIM, keys: |view, event| woken_by_claim(view, event, waiting_for) },
+        Watch { kind: VOLUME, keys: |view, event| woken_by_volume(view, event, waiting_for) },
     ],
     group_watches: &[Watch { kind: GROUP_CLASS, keys: |_, _| vec![Group::Linked(Link::Unfinished(GROUP_SNAPSHOT))] }],
     reconcile: |view, key| {
@@ -72,6 +68,11 @@ const CONTENT_BOUND: &str = "groupsnapshot.storage.kubernetes.io/volumegroupsnap
 const IS_DEFAULT: &str = "groupsnapshot.storage.kubernetes.io/is-default-class";
 /// On the content of a member: the name of the group's content, or the group's handle at its CSI driver.
 pub(super) const GROUP_HANDLE: &str = "groupsnapshot.storage.k8s.io/volumeGroupSnapshotHandle";
+
+/// The selector of any unfinished group in the claim's namespace may match it.
+fn waiting_for(claim: &Key) -> Link {
+    Link::UnfinishedIn(GROUP_SNAPSHOT, claim.namespace.clone())
+}
 
 /// What to copy for the content of a group. `None` if it is complete, failed, not prepared, being deleted or another
 /// driver's.

@@ -22,9 +22,10 @@ use super::{attach, csi_snapshot};
 use crate::controllers::storage::backup::retained;
 use crate::facts::backup::MANAGED_BY;
 use crate::facts::names::{
-    CLAIM, DIRECTORY_PROVISIONER, GROUP_SNAPSHOT, NODE, SNAPSHOT, SNAPSHOT_CLASS, SNAPSHOT_CONTENT,
+    CLAIM, DIRECTORY_PROVISIONER, GROUP_SNAPSHOT, NODE, SNAPSHOT, SNAPSHOT_CLASS, SNAPSHOT_CONTENT, VOLUME,
 };
-use crate::facts::volume::claim_spec;
+use crate::facts::state::has_same_spec;
+use crate::facts::volume::{claim_of, claim_spec};
 use crate::facts::{finalizers, matching, status};
 use crate::index::links::Link;
 use crate::plan::group::Group;
@@ -42,7 +43,8 @@ pub const CONTROLLER: Controller = Controller {
                 members(view, &event.object).into_iter().flat_map(|member| with_content(view, member)).collect()
             },
         },
-        Watch { kind: CLAIM, keys: |view, event| woken_by_claim(view, event, |claim| Link::Source(claim.clone())) },
+        Watch { kind: CLAIM, keys: |view, event| woken_by_claim(view, event, waiting_for) },
+        Watch { kind: VOLUME, keys: |view, event| woken_by_volume(view, event, waiting_for) },
         Watch { kind: CLAIM, keys: released_by_claim },
     ],
     group_watches: &[
@@ -74,11 +76,29 @@ fn woken_by_content(_: &View, event: &Event) -> Vec<Key> {
     vec![event.key().clone(), Key::new(SNAPSHOT, part("namespace"), part("name"))]
 }
 
+fn waiting_for(claim: &Key) -> Link {
+    Link::Source(claim.clone())
+}
+
 /// A snapshot may have been waiting for its claim, and its error says whether that is missing or has no volume.
 pub(super) fn woken_by_claim(view: &View, event: &Event, link: fn(&Key) -> Link) -> Vec<Key> {
-    let has_volume = |claim: &Object| matching::is_bound(claim) && !matching::is_lost(claim);
-    let is_news = event.deleted || event.old.as_ref().is_none_or(|old| has_volume(old) != has_volume(&event.object));
+    let is_news = event.deleted
+        || event.old.as_ref().is_none_or(|old| matching::is_bound(old) != matching::is_bound(&event.object));
     if is_news { view.index.links.with(&link(event.key())).cloned().collect() } else { Vec::new() }
+}
+
+/// A bound claim may lose or regain its volume without a change of its own.
+pub(super) fn woken_by_volume(view: &View, event: &Event, link: fn(&Key) -> Link) -> Vec<Key> {
+    if !event.deleted && event.old.as_ref().is_some_and(|old| has_same_spec(old, &event.object)) {
+        return Vec::new();
+    }
+    let mut woken = Vec::new();
+    for volume in event.old.iter().chain([&event.object]) {
+        if let Some(claim) = claim_of(volume) {
+            woken.extend(view.index.links.with(&link(&claim)).cloned());
+        }
+    }
+    woken
 }
 
 /// A deleted snapshot, and its content, may have been waiting until a claim has its data.
@@ -429,20 +449,24 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_that_loses_or_regains_its_volume_wakes_the_snapshots_that_wait() {
+    fn a_volume_that_goes_or_returns_wakes_the_snapshots_that_wait_for_its_claim() {
         let mut world = world(json!({}));
-        let bound = Arc::clone(world.view().get(CLAIM, "default", "data").unwrap());
+        let bound = Arc::clone(world.view().get(VOLUME, "", "pvc-1").unwrap());
         let mut value = bound.value();
-        value["status"] = json!({"phase": "Lost"});
-        world.put(CLAIM, value);
+        value["spec"]["claimRef"] = Value::Null;
+        world.put(VOLUME, value);
         let view = world.view();
-        let lost = view.get(CLAIM, "default", "data").unwrap();
-        for (old, new) in [(&bound, lost), (lost, &bound)] {
-            let event = Event::new(Some(Arc::clone(old)), Arc::clone(new), false);
-            let watches = CONTROLLER.watches.iter().filter(|watch| watch.kind == CLAIM);
-            let woken = Vec::from_iter(watches.flat_map(|watch| (watch.keys)(&view, &event)));
-            assert_eq!(woken, [Key::new(SNAPSHOT, "default", "now")]);
-        }
+        let free = view.get(VOLUME, "", "pvc-1").unwrap();
+        let woken = |old: Option<&Arc<Object>>, new: &Arc<Object>, deleted: bool| {
+            let event = Event::new(old.cloned(), Arc::clone(new), deleted);
+            let watches = CONTROLLER.watches.iter().filter(|watch| watch.kind == VOLUME);
+            watches.flat_map(|watch| (watch.keys)(&view, &event)).any(|key| key == Key::new(SNAPSHOT, "default", "now"))
+        };
+        assert!(woken(None, &bound, false));
+        assert!(woken(Some(&bound), &bound, true));
+        assert!(woken(Some(&bound), free, false));
+        assert!(woken(Some(free), &bound, false));
+        assert!(!woken(Some(&bound), &bound, false));
     }
 
     #[test]
