@@ -240,8 +240,8 @@ impl Plane {
     }
 
     /// The plans of all controllers for all keys that would still write something. Empty once the cluster is stable
-    /// (Stable). Keys that wait for a retry or for webhooks are left out. For the simulator and for tests, because it
-    /// reads everything.
+    /// (Stable). Keys that wait for a retry or for webhooks are left out, and so are the pods whose turn comes after
+    /// such a key. For the simulator and for tests, because it reads everything.
     pub fn plans_left(&self) -> Vec<(&'static str, Key, Plan)> {
         let counted = self.startup.is_counting().then(|| Index::of(self.store.snapshot()));
         let view = View { index: counted.as_ref().unwrap_or(&self.index), ..self.view() };
@@ -260,9 +260,12 @@ impl Plane {
             let plan = (controller.reconcile)(&view, &key);
             (controller.name, key, plan)
         };
-        let items = items
-            .into_iter()
-            .filter(|item| !self.queue.is_failing(item) && self.pending_webhooks.waits_until(item).is_none());
+        let waits = |item: &Item| self.queue.is_failing(item) || self.pending_webhooks.waits_until(item).is_some();
+        let waits_for_turn = |(controller, key): &Item| {
+            let first = view.index.scheduling.pending_pods.first_before(key);
+            first.is_some_and(|first| waits(&(*controller, first.clone())))
+        };
+        let items = items.into_iter().filter(|item| !waits(item) && !waits_for_turn(item));
         items.map(plan).filter(|(_, _, plan)| !plan.actions.is_empty() || plan.delegation.is_some()).collect()
     }
 

@@ -85,10 +85,15 @@ impl PendingPods {
         self.classes.get(class)?.members.first()
     }
 
+    /// The first pod of the class, if that is another pod.
+    pub fn first_before(&self, pod: &Key) -> Option<&Key> {
+        let class = self.classes.get(&self.pods.get(pod)?.class)?;
+        class.members.first().filter(|first| *first != pod)
+    }
+
     /// The message of the first pod of the class, if that is another pod.
     pub fn first_message(&self, pod: &Key) -> Option<&str> {
-        let class = self.classes.get(&self.pods.get(pod)?.class)?;
-        let first = class.members.first().filter(|first| *first != pod)?;
+        let first = self.first_before(pod)?;
         self.pods.get(first).map(|first| first.message.as_str()).filter(|message| !message.is_empty())
     }
 
