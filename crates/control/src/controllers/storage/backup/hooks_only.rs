@@ -30,7 +30,9 @@ pub fn reconcile(view: &View, backup: &Object, state: SetBackup) -> Plan {
     let phase = status.phase;
     let asked = backup.meta.annotation(HOOKS_ONLY).unwrap_or_default();
     let created = backup.meta.creation_timestamp.unwrap_or(view.now);
-    let is_inherited = asked.parse::<Timestamp>().unwrap_or(facts::after(created, 1)) < view.started;
+    let is_older_than_server = asked.parse::<Timestamp>().unwrap_or(facts::after(created, 1)) < view.started;
+    // The clock of a process never goes back, so an object from the future was also made by an earlier one.
+    let is_inherited = is_older_than_server || view.now < created;
     let deadline = facts::after(created, HELD_SECONDS_MAX);
     let is_abandoned = is_inherited || backup.meta.is_deleting() || deadline <= view.now;
     if !is_abandoned {
@@ -106,4 +108,27 @@ fn awaits_containers(set: &Set, backup: &Object, plan: &mut Plan) -> bool {
         waits = true;
     }
     waits
+}
+
+#[cfg(test)]
+mod tests {
+    use stead_json::json;
+
+    use super::*;
+    use crate::fixture::{World, show};
+
+    #[test]
+    fn a_set_is_resumed_if_it_was_held_before_the_clock_was_set_back() {
+        let plan_if_created_in = |seconds: i64| {
+            let mut world = World::of("sts db");
+            let created = facts::after(world.now, seconds).to_string();
+            let metadata = json!({"name": "held", "namespace": "default", "uid": "b", "creationTimestamp": created,
+                "annotations": {HOOKS_ONLY: created}, "finalizers": [RESUME]});
+            let status = json!({"phase": "Copying"});
+            world.put(SET_BACKUP, json!({"metadata": metadata, "spec": {"statefulSet": "db"}, "status": status}));
+            show(&world, &super::super::reconcile(&world.view(), &Key::new(SET_BACKUP, "default", "held")))
+        };
+        assert!(!plan_if_created_in(0).contains("Resuming"));
+        assert!(plan_if_created_in(86_400).contains("Resuming"));
+    }
 }
