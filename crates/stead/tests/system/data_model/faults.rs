@@ -69,6 +69,8 @@ impl Run {
             Fault::FullVolumes => drop(self.machine.sh(&fill(VOLUMES, self.dice.pick(&[0, 8, 17, 19, 22]).unwrap()))),
             Fault::FullStore => drop(self.machine.sh(&fill(STORE, 0))),
             Fault::MissingMount => {
+                // The second hook of an interrupted backup would wait five minutes for its pods, and so would the step.
+                self.machine.cluster.eventually("kubectl -n m get setbackups > held && ! grep cluster-hooks held");
                 self.machine.down();
                 self.machine.unmount(VOLUMES);
                 self.machine.up();
