@@ -21,8 +21,10 @@ until [ -S /run/containerd/containerd.sock ]; do
 done
 
 for tag in "$@"; do
-    {
-        ctr images pull --plain-http "$repository:$tag" > /dev/null &&
-            ctr run --rm --cgroup "/peer-${PWD##*/}" "$repository:$tag" "$tag"
-    } > "$tag.report" 2>&1 || true
+    ctr images pull --plain-http "$repository:$tag" > "$tag.report" 2>&1 || continue
+    # On a busy machine, ctr may return without the end of a container's output.
+    for _ in 1 2 3; do
+        ctr run --rm --cgroup "/peer-${PWD##*/}" "$repository:$tag" "$tag" > "$tag.report" 2>&1 || break
+        if grep -aqx 'end.reached' "$tag.report"; then break; fi
+    done
 done
