@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use stead_api::{Key, Object};
 use stead_kinds::persistentvolume::directory::hindrance_to_pods;
 use stead_kinds::persistentvolume::disks::{DISKS, disk_of};
@@ -129,18 +129,11 @@ fn has_many_users(view: &View, claim: &Key) -> bool {
 
 /// Whether a claim is created, deleted or bound, loses its selected node, or loses or regains its volume.
 fn concerns_users(event: &Event) -> bool {
-    let is_lost = |claim: &Object| {
-        claim
-            .view::<PersistentVolumeClaim>()
-            .status
-            .as_ref()
-            .is_some_and(|status| status.phase.as_deref() == Some("Lost"))
-    };
     let claim = &event.object;
     let state = |c: &Arc<Object>| {
         (
             (matching::is_bound(c), super::claims::awaits_status(c)),
-            (c.meta.is_deleting(), is_lost(c)),
+            (c.meta.is_deleting(), matching::is_lost(c)),
             c.meta.annotation(SELECTED_NODE).is_some(),
         )
     };
