@@ -89,16 +89,18 @@ pub(super) fn woken_by_claim(view: &View, event: &Event, link: fn(&Key) -> Link)
 
 /// A bound claim may lose or regain its volume without a change of its own.
 pub(super) fn woken_by_volume(view: &View, event: &Event, link: fn(&Key) -> Link) -> Vec<Key> {
-    if !event.deleted && event.old.as_ref().is_some_and(|old| has_same_spec(old, &event.object)) {
-        return Vec::new();
-    }
     let mut woken = Vec::new();
     for volume in event.old.iter().chain([&event.object]) {
         if let Some(claim) = claim_of(volume) {
             woken.extend(view.index.links.with(&link(&claim)).cloned());
         }
     }
-    woken
+    // Comparing the specs copies both objects, and few volumes have a snapshot that waits.
+    if woken.is_empty() || event.deleted {
+        return woken;
+    }
+    let is_news = event.old.as_ref().is_none_or(|old| !has_same_spec(old, &event.object));
+    if is_news { woken } else { Vec::new() }
 }
 
 /// A deleted snapshot, and its content, may have been waiting until a claim has its data.
