@@ -22,7 +22,7 @@ use stead_node::replica::{Act, Device, Link};
 
 pub use self::configuration::Connection;
 use crate::mount::{self, loop_device};
-use crate::{Host, program, record, xfs_disk};
+use crate::{Host, program, record, volumes_disk, xfs_disk};
 
 const DIRECTORY: &str = ".replicas";
 const NOTES: &str = "replica.json";
@@ -57,8 +57,26 @@ pub struct Replica<'a> {
     filled_bytes: u64,
 }
 
-/// Fails with what this machine has to install.
-pub fn check_machine() -> io::Result<()> {
+/// Fails with what this machine lacks for a new replica.
+pub fn check_machine(host: &Host) -> io::Result<()> {
+    check_software()?;
+    check_file_system(&host.paths.volumes())
+}
+
+fn check_file_system(volumes: &Path) -> io::Result<()> {
+    let directory = volumes.to_owned();
+    let probe = move || volumes_disk::require(&directory).and_then(|()| write_through::is_possible_in(&directory));
+    // A disk that is missing, full or hangs has its own message, once a replica is created on it.
+    if stead_io::stall::within("the probe for replicas", volumes_disk::STALL_MAX, probe).flatten().unwrap_or(true) {
+        return Ok(());
+    }
+    Err(io::Error::other(
+        "the file system of its volumes has no `chattr +S`, so a power cut could lose writes that a replica has \
+         acknowledged; put the data directory on ext4, XFS or btrfs, or start it with --volume-disk",
+    ))
+}
+
+fn check_software() -> io::Result<()> {
     ["drbdadm", "mkfs.ext4"].iter().try_for_each(|name| program::find(name).map(drop))?;
     match fs::read_to_string(status::FILE) {
         Ok(text) => check_version(text.split_whitespace().nth(1).unwrap_or("unknown")),
@@ -159,7 +177,7 @@ impl<'a> Replica<'a> {
     }
 
     pub fn observe(&mut self, record: &Replicas) -> io::Result<Device> {
-        crate::volumes_disk::require(&self.host.paths.volumes())?;
+        volumes_disk::require(&self.host.paths.volumes())?;
         if let Some(ended) = self.background.take_if(|thread| thread.is_finished()) {
             self.failure = ended.join().ok().and_then(Result::err).map(|error| error.to_string());
             if self.failure.is_some() {
@@ -198,7 +216,7 @@ impl<'a> Replica<'a> {
             Act::WriteThrough | Act::WriteBack => {
                 let is_wanted = act == Act::WriteThrough;
                 write_through::set(&self.path("data"), is_wanted)?;
-                // A second replica without this is still better than none.
+                // Earlier releases have created such replicas, and those are still better than none.
                 self.lacks_write_through = is_wanted && !write_through::is_on(&self.path("data"));
                 Ok(())
             }
@@ -399,6 +417,20 @@ fn device_bytes(requested: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_file_system_that_cannot_write_through_gets_no_replica() {
+        let [with, without] = [std::env::current_exe().unwrap().parent().unwrap(), Path::new("/dev/shm")]
+            .map(|parent| parent.join(format!("stead-attribute-{}", std::process::id())));
+        let outcomes = [with, without].map(|directory| {
+            fs::create_dir(&directory).unwrap();
+            let outcome = check_file_system(&directory);
+            fs::remove_dir(directory).unwrap();
+            outcome.map_err(|error| error.to_string().contains("--volume-disk"))
+        });
+        assert_eq!(outcomes, [Ok(()), Err(true)]);
+    }
 
     #[test]
     fn another_version_is_refused_with_the_remedy() {

@@ -81,14 +81,15 @@ impl Keeper {
         }
         let has_others = snapshot.list(NODE, "").any(|node| has_joined(node));
         if has_others && let Some(node) = snapshot.find(NODE, "", &self.node) {
-            self.announce(node);
+            self.announce(&host, node);
         }
         if has_others || !self.threads.is_empty() { CHECK_EVERY } else { Duration::MAX }
     }
 
-    fn announce(&mut self, node: &Object) {
+    fn announce(&mut self, host: &Host, node: &Object) {
         self.checked.take_if(|(at, _)| at.elapsed() >= CHECK_EVERY);
-        let check = || (Instant::now(), drbd::check_machine().map_or_else(|lack| lack.to_string(), |()| READY.into()));
+        let check =
+            || (Instant::now(), drbd::check_machine(host).map_or_else(|lack| lack.to_string(), |()| READY.into()));
         let (_, text) = self.checked.get_or_insert_with(check);
         if node.meta.annotation(DRBD) != Some(text) {
             let server = Arc::clone(&self.server);
@@ -118,7 +119,7 @@ impl Tender {
         let mut replica = Replica::new(host, &self.volume.name, first);
         let mut last = Step::Rest;
         while let Some((volume, record)) = self.current().filter(|_| !is_stopping.load(Ordering::Relaxed)) {
-            let outcome = self.step(&mut replica, &volume, &record);
+            let outcome = self.step(host, &mut replica, &volume, &record);
             let trouble = outcome.as_ref().err().map(|error| format!("{:.500}", format!("{error:#}")));
             if let (Err(_) | Ok(Step::Rest), Some((volume, record))) = (&outcome, self.current())
                 && record.troubles.get(&self.node) != trouble.as_ref()
@@ -144,7 +145,7 @@ impl Tender {
         record.after(&self.node, report).is_some_and(|next| self.server.write(patch(next)).is_ok())
     }
 
-    fn step(&self, replica: &mut Replica, volume: &Object, record: &Replicas) -> Result<Step> {
+    fn step(&self, host: &Host, replica: &mut Replica, volume: &Object, record: &Replicas) -> Result<Step> {
         let device = replica.observe(record)?;
         let bytes = stead_control::facts::matching::capacity(volume).value().unsigned_abs();
         let step = replica::next(record, &self.node, &device);
@@ -158,7 +159,7 @@ impl Tender {
             Step::ActAlone(_) if !self.report(volume, record, Report::Peer(PeerState::Outdated)) => {}
             Step::Act(act) | Step::ActAlone(act) => {
                 if *act == Act::Create {
-                    drbd::check_machine()?;
+                    drbd::check_machine(host)?;
                 }
                 tracing::info!("the replica of {}: {act:?}", self.volume.name);
                 replica.perform(*act, record, bytes, || {
