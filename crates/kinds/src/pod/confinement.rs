@@ -39,17 +39,51 @@ pub fn confine(pod: &mut Value) -> Result<Vec<String>, String> {
 
 /// The name of a volume in which a copy of this pod could write to the original's files.
 pub fn written_shared_volume(pod: &Value) -> Option<&str> {
-    let list = |holder: &Value, field: &str| holder[field].as_array().cloned().unwrap_or_default();
-    let containers = CONTAINERS.iter().flat_map(|field| list(pod, field));
-    let mounts: Vec<Value> = containers.flat_map(|container| list(&container, "volumeMounts")).collect();
-    for volume in pod["volumes"].as_array()? {
-        let is_shared =
-            SHARED_VOLUMES.iter().any(|kind| volume[*kind].is_object() && volume[*kind]["readOnly"] != true);
-        if is_shared && mounts.iter().any(|mount| mount["name"] == volume["name"] && mount["readOnly"] != true) {
-            return volume["name"].as_str();
+    pod["volumes"].as_array()?.iter().find(|volume| is_written_and_shared(pod, volume))?["name"].as_str()
+}
+
+fn is_written_and_shared(pod: &Value, volume: &Value) -> bool {
+    let is_shared = SHARED_VOLUMES.iter().any(|kind| volume[*kind].is_object() && volume[*kind]["readOnly"] != true);
+    let containers = CONTAINERS.iter().flat_map(|field| list(&pod[*field]));
+    let mut mounts = containers.flat_map(|container| list(&container["volumeMounts"]));
+    is_shared && mounts.any(|mount| mount["name"] == volume["name"] && mount["readOnly"] != true)
+}
+
+/// What the copy of a pod gets in place of a volume with the original's files.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Substitute {
+    OwnDirectory { volume: String, path: String },
+    ReadOnly { volume: String },
+}
+
+/// Keeps a pod from writing to the original's files. `directory` is a name that no other copy has.
+pub fn protect_shared_volumes(pod: &mut Value, directory: &str) -> Vec<Substitute> {
+    let original = pod.clone();
+    let mut substitutes = Vec::new();
+    for (index, source) in list(&original["volumes"]).iter().enumerate() {
+        if !is_written_and_shared(&original, source) {
+            continue;
         }
+        let volume = source["name"].as_str().unwrap_or_default().to_owned();
+        // Only such a volume is meant to start empty, as it does on each new node.
+        if source["hostPath"]["type"] == "DirectoryOrCreate" {
+            let parent = source["hostPath"]["path"].as_str().unwrap_or_default().trim_end_matches('/');
+            let path = format!("{parent}/{directory}");
+            pod["volumes"][index]["hostPath"]["path"] = json!(path);
+            substitutes.push(Substitute::OwnDirectory { volume, path });
+            continue;
+        }
+        for field in CONTAINERS {
+            let mounts = items(pod, field).flat_map(|container| items(container, "volumeMounts"));
+            mounts.filter(|mount| mount["name"] == *volume).for_each(|mount| mount["readOnly"] = json!(true));
+        }
+        substitutes.push(Substitute::ReadOnly { volume });
     }
-    None
+    substitutes
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], |items| items)
 }
 
 /// Returns the volume's name.

@@ -41,7 +41,8 @@ pub struct RestoreSpec {
     /// Claims that the pods mount by name, and that the new set uses as they are.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shared_claims: Vec<String>,
-    /// Lets a copy connect to the pods of the original's namespace, and use the original's ServiceAccount.
+    /// Lets a copy connect to the pods of the original's namespace, use the original's ServiceAccount and bucket, and
+    /// write to its `hostPath` and `nfs` volumes.
     pub reach_original: Option<bool>,
 }
 

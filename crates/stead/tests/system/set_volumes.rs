@@ -121,6 +121,42 @@ fn a_copy_is_kept_apart_from_its_original() {
 }
 
 #[test]
+fn a_copy_writes_neither_to_the_files_nor_to_the_bucket_of_its_original() {
+    let cluster = &cluster("archive", 1);
+    let mut set = manifest(cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(1);
+    let pod = &mut set["spec"]["template"]["spec"];
+    cluster.sh("mkdir wal").ok();
+    let log = json!({"path": cluster.dir.join("log").to_str(), "type": "DirectoryOrCreate"});
+    let archive = json!({"path": cluster.dir.join("wal").to_str()});
+    pod["volumes"] = json!([{"name": "log", "hostPath": log}, {"name": "wal", "hostPath": archive}]);
+    let main = &mut pod["containers"][0];
+    main["volumeMounts"].as_array_mut().unwrap().push(json!({"name": "wal", "mountPath": "/wal"}));
+    main["envFrom"] = json!([{"secretRef": {"name": "bucket", "optional": true}}]);
+    roll_out(cluster, &set);
+    cluster.kubectl("exec db-0 -- sh -c 'echo original > /wal/1'").ok();
+    reaches(cluster, "SetBackup", "b", json!({"statefulSet": "db"}), "Ready");
+    reaches(cluster, "SetRestore", "copy", json!({"backup": "b"}), "Ready");
+    assert!(cluster.kubectl("exec copy-0 -- sh -c 'echo copy > /wal/1'").fails().contains("Read-only"));
+    cluster.kubectl("exec copy-0 -- cat /wal/1").says("original");
+    cluster.kubectl("exec copy-0 -- touch /log/own").ok();
+    cluster.sh("test -e log/.copy.default.copy/own -a ! -e log/own").ok();
+    cluster.eventually("kubectl events --for setrestore/copy | grep 'volume wal .* read-only'");
+
+    cluster.kubectl("create secret generic bucket --from-literal WALG_S3_PREFIX=s3://wal/db").ok();
+    cluster.apply(&object("SetRestore", "second", json!({"backup": "b"})).to_string());
+    cluster.eventually("kubectl get setrestore second -o jsonpath='{.status.message}' | grep 'secrets/bucket has'");
+    cluster.kubectl("get sts second").fails();
+    cluster.stead("backup --volumes all.tar").ok();
+    let restore = "restore all.tar -n default --into-namespace other";
+    let refusal = cluster.stead(restore).fails();
+    assert!(refusal.contains("secrets/bucket has") && !refusal.contains("wal/db"), "{refusal}");
+    cluster.kubectl("get namespace other").fails();
+    cluster.stead(&format!("{restore} --yes")).ok();
+    cluster.kubectl("-n other get secret bucket").ok();
+}
+
+#[test]
 fn x03_x08_x15_replicas_get_their_data_from_others() {
     let cluster = cluster("set-lost", 3);
     let mut set = manifest(&cluster, "db", &HOOKS);

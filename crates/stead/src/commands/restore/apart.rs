@@ -9,11 +9,12 @@ use stead_client::Client;
 use stead_control::names::{NETWORK_POLICY, POD, STATEFUL_SET};
 use stead_json::{Value, json};
 use stead_kinds::networkpolicy::separation::{Party, Separation};
+use stead_planner::buckets;
 use stead_planner::selection::Objects;
 
 use super::MANAGER;
 use crate::complain;
-use crate::terminal::confirm::Consent;
+use crate::terminal::confirm::{Consent, warn_of};
 
 pub fn is_separation(kind: &str, object: &Value) -> bool {
     kind == NETWORK_POLICY && Separation::of_value("", object).is_some()
@@ -31,6 +32,26 @@ pub fn confirm(client: Client, original: &str, namespace: &str, consent: Consent
         );
     }
     ensure!(consent.or_given_by_script().ask("Make this copy all the same?")?, "nothing was changed");
+    Ok(())
+}
+
+/// Unlike the warning above, this needs an answer from scripts too.
+pub fn confirm_buckets(chosen: &Objects, original: &str, consent: Consent) -> Result<()> {
+    let mut found = Vec::new();
+    for (key, object) in chosen {
+        if let Some(mark) = buckets::setting_in(object) {
+            found.push(format!("{}/{} has {mark:?}", key.kind, key.name));
+        }
+    }
+    if found.is_empty() {
+        return Ok(());
+    }
+    warn_of("The copy would get the settings of a bucket, and could overwrite the original's archive there:", &found);
+    ensure!(
+        consent.ask("Give them to the copy?")?,
+        "nothing was changed; `{}` makes a copy that cannot reach the bucket, and --yes agrees to this one",
+        Party::new(original, None).sandbox_command()
+    );
     Ok(())
 }
 

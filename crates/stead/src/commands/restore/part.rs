@@ -53,7 +53,13 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
     }
     let renamed = |backup: &Contents| renaming::renamed(backup, original, namespace);
     let select = |backup: &Contents| Part::select(client, backup, namespace, &labels);
-    let needed = |backup: &Contents| select(backup)?.needed_directories(backup);
+    let prepare = |backup: &Contents| {
+        let part = select(backup)?;
+        if namespace != original {
+            apart::confirm_buckets(&part.objects, original, Consent::of(asked.yes))?;
+        }
+        part.needed_directories(backup)
+    };
     let (backup, statics) = match repository::url_in(&asked.file) {
         Some(url) => {
             let catalog =
@@ -64,20 +70,24 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
             let assembly = catalog.assemble();
             assembly.announce();
             let contents = renamed(&assembly.contents);
-            directories.fetch(&assembly, &contents.manifest, &needed(&contents)?)?;
+            directories.fetch(&assembly, &contents.manifest, &prepare(&contents)?)?;
             (contents, None)
         }
         None => {
             let mut archive = Archive::open(&asked.file, Some(original), None)?;
             let needed =
-                (archive.contents.object_count > 0).then(|| needed(&renamed(&archive.contents))).transpose()?;
+                (archive.contents.object_count > 0).then(|| prepare(&renamed(&archive.contents))).transpose()?;
             let mut statics = StaticVolumes::of(&archive.contents.manifest, crate::terminal::out::complaint);
             archive.read_volumes(|member| match manifest::node_of(member) {
                 _ if needed.as_ref().is_some_and(|needed| !needed.contains(name_of(member))) => Ok(None),
                 None if namespace == original => statics.place(member),
                 _ => directories.place(member).map(Some),
             })?;
-            (renamed(&archive.contents), Some(statics))
+            let contents = renamed(&archive.contents);
+            if needed.is_none() {
+                prepare(&contents)?;
+            }
+            (contents, Some(statics))
         }
     };
     // Each restore deletes the volumes that another has not finished.

@@ -1,7 +1,8 @@
 //! Keeps the set of a SetRestore apart from its original, whose members' names and addresses are on its volumes.
 //!
 //! A copy gets a [`Separation`], and beside its original a ServiceAccount without roles. Both stay as long as the set
-//! or one of its restored claims. A drill has its own confinement.
+//! or one of its restored claims. It cannot write to the original's shared volumes, and is refused if it would get the
+//! settings of a bucket. A drill has its own confinement.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,11 +11,14 @@ use stead_api::{KindName, Object};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::networkpolicy::separation::{Party, Separation};
-use stead_kinds::pod::confinement::written_shared_volume;
-use stead_kinds::stead::set_backup::SetBackup;
+use stead_kinds::pod::confinement::{Substitute, protect_shared_volumes};
+use stead_kinds::statefulset::overrides;
+use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
 use stead_kinds::stead::set_restore::RestoreSpec;
+use stead_planner::buckets;
 
-use super::restore::{RESTORED_BY, is_made_by};
+use super::configuration;
+use super::restore::{RESTORED_BY, configuration_namespace, is_made_by};
 use crate::facts::backup::is_in_drill;
 use crate::facts::names::{CLAIM, NETWORK_POLICY, SERVICE_ACCOUNT};
 use crate::plan::{Note, Plan, View};
@@ -52,12 +56,15 @@ pub fn prepare(
                 source.sandbox_command()
             ));
         }
-        // All replicas of the original share it too, so it is often for logs, and no reason to refuse.
-        if let Some(volume) = written_shared_volume(pod) {
-            let command = source.sandbox_command();
-            let text =
-                format!("the copy can write to the original's files in volume {volume}; `{command}` rules that out");
-            plan.note(Note::warning(&restore.key, "SharedVolume", text));
+        if let Some(found) = bucket_setting(view, restore, asked, &backup.status) {
+            return Err(format!(
+                "the copy could overwrite the original's archive in a bucket, because {found}: run `{}`, or set \
+                 spec.reachOriginal",
+                source.sandbox_command()
+            ));
+        }
+        for substitute in protect_shared_volumes(pod, &format!(".copy.{namespace}.{}", restore.key.name)) {
+            plan.note(Note::warning(&restore.key, "SharedVolume", describe(&substitute)));
         }
         plan.note(Note::normal(&restore.key, "KeptApart", source.warning()));
         if source.namespace == namespace {
@@ -69,6 +76,35 @@ pub fn prepare(
         return Ok(());
     }
     create(view, restore, NETWORK_POLICY, Separation { copy, originals }.object(), plan)
+}
+
+fn describe(substitute: &Substitute) -> String {
+    match substitute {
+        Substitute::OwnDirectory { volume, path } => format!(
+            "volume {volume} has the original's files, so the copy gets the directory {path} instead; \
+             spec.reachOriginal would share them"
+        ),
+        Substitute::ReadOnly { volume } => format!(
+            "volume {volume} has the original's files, so the copy mounts it read-only; if its pods have to write \
+             there, give the new StatefulSet another path, or restore with spec.reachOriginal"
+        ),
+    }
+}
+
+/// Says which of the pods' objects has the settings of a bucket.
+fn bucket_setting(view: &View, restore: &Object, asked: &RestoreSpec, saved: &BackupStatus) -> Option<String> {
+    let template = &saved.set_spec()["template"];
+    for ordinal in saved.replicas() {
+        if let Some(mark) = buckets::setting_in(&overrides::applied(template, ordinal)) {
+            return Some(format!("the pod template has {mark:?}"));
+        }
+    }
+    for named in configuration::of_pods(view, restore, configuration_namespace(view, restore, asked), saved) {
+        if let Some(mark) = buckets::setting_in(&named.object.value()) {
+            return Some(format!("{}/{} has {mark:?}", named.object.key.kind, named.name));
+        }
+    }
+    None
 }
 
 /// Gives the pods an account that pulls the same images as the original's, and returns it.
@@ -125,5 +161,7 @@ pub fn hand_over(view: &View, restore: &Object, set: &Object, claims: &[String],
 pub fn hint(view: &View, restore: &Object) -> Option<String> {
     let separation = made_by(view, restore).into_iter().find_map(|one| Separation::of(one))?;
     let command = separation.originals.first()?.sandbox_command();
-    Some(format!("a copy is kept from the original's peers and roles; if it needs them, run `{command}`"))
+    Some(format!(
+        "a copy is kept from the original's peers and roles, and cannot write to its files; if it needs that, run `{command}`"
+    ))
 }

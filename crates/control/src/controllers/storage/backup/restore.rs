@@ -169,9 +169,13 @@ fn progress(
 
 /// Creates the missing Secrets and ConfigMaps, and returns what is left out.
 fn configure(view: &View, restore: &Object, asked: &RestoreSpec, saved: &BackupStatus, plan: &mut Plan) -> Vec<String> {
+    configuration::restore(view, restore, configuration_namespace(view, restore, asked), saved, plan)
+}
+
+/// The namespace with the backup's copies of Secrets and ConfigMaps.
+pub(super) fn configuration_namespace<'a>(view: &View<'a>, restore: &'a Object, asked: &RestoreSpec) -> &'a str {
     let own = &*restore.key.namespace;
-    let source = if asked.repository.is_some() { own } else { home_of(view.snapshot, own) };
-    configuration::restore(view, restore, source, saved, plan)
+    if asked.repository.is_some() { own } else { home_of(view.snapshot, own) }
 }
 
 /// Deletes what a restore has created for a set that will not come. Claims that pods use stay.
