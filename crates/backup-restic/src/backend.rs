@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
+use jiff::Timestamp;
 use rustic_core::{BytesList, FileType, Id};
 
 use self::cache::Cache;
@@ -36,6 +37,8 @@ struct Listed {
     size: u64,
     /// Changes when the file is written again.
     version: String,
+    /// By the storage's clock.
+    written: Option<Timestamp>,
 }
 
 /// [`Kind::of`] has to know the errors: a missing file must not look like an outage, nor the reverse.
@@ -118,6 +121,12 @@ impl Backend {
             cache.note_listing(directory, &all);
         }
         Ok(all.into_iter().filter_map(|file| Some((file.name.parse().ok()?, file.size))).collect())
+    }
+
+    /// When the storage has last written each file of a directory.
+    pub fn write_times(&self, directory: &str) -> Result<BTreeMap<Id, Timestamp>> {
+        let all = self.files.list(&format!("{directory}/")).with_context(|| format!("list {directory}/"))?;
+        Ok(all.into_iter().filter_map(|file| Some((file.name.parse().ok()?, file.written?))).collect())
     }
 
     pub fn read(&self, path: &str) -> Result<Bytes> {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
+use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use rustic_core::FileType;
 use rustic_core::repofile::SnapshotFile;
@@ -18,6 +19,7 @@ use crate::{Backup, Identity};
 /// The member with the objects of a backup.
 pub const RECORD: &str = "record";
 const ID: &str = "stead-backup";
+const APPEND_ONLY: &str = "append-only";
 /// Between a claim and its creation, in a key of the description. Earlier releases take that for a volume with files.
 const CREATED: &str = " created ";
 
@@ -68,12 +70,31 @@ impl Snapshots {
         let mut all: Vec<Backup> =
             self.by_backup.keys().filter_map(|id| self.part(id, RECORD).ok()).map(backup_of).collect();
         for backup in &mut all {
+            // An intruder can add a record with the id of another backup, and both go together.
+            for record in self.of(&backup.id).filter(|part| has_member(part, RECORD)) {
+                backup.is_append_only |= tag(record, APPEND_ONLY) == "true";
+                backup.time = backup.time.min(record.time.timestamp());
+            }
             let missing = backup.volumes.saturating_sub(self.members_of(&backup.id).len() as u64);
             backup.damage =
                 (missing > 0).then(|| format!("the snapshots of {missing} of its {} volumes are gone", backup.volumes));
         }
         all.sort_by_key(|backup| backup.time);
         all
+    }
+
+    /// Sets [`Backup::received`], where retention needs it.
+    pub fn add_receipts(&self, opened: &Opened, backups: &mut [Backup]) -> Result<()> {
+        if !backups.iter().any(|backup| backup.is_append_only) {
+            return Ok(());
+        }
+        let times = opened.backend.write_times(FileType::Snapshot.dirname())?;
+        for backup in backups {
+            let records = self.of(&backup.id).filter(|part| has_member(part, RECORD));
+            let all: Option<Vec<Timestamp>> = records.map(|record| times.get(&*record.id).copied()).collect();
+            backup.received = all.and_then(|all| all.into_iter().max());
+        }
+        Ok(())
     }
 }
 
@@ -118,6 +139,8 @@ fn backup_of(record: &SnapshotFile) -> Backup {
         damage: None,
         drill: None,
         was_checked: false,
+        is_append_only: false,
+        received: None,
         claims,
         has_files,
         id,
@@ -150,6 +173,7 @@ pub(crate) fn new_snapshot(backup: &Backup) -> SnapshotFile {
         ("cluster-name", &backup.cluster.name),
         ("ancestors", &backup.cluster.ancestors.join("+")),
         ("taken-over", &if backup.cluster.has_taken_over { "true".into() } else { String::new() }),
+        (APPEND_ONLY, &if backup.is_append_only { "true".into() } else { String::new() }),
         ("policy", &backup.policy.as_ref().map(Policy::to_tag).unwrap_or_default()),
     ];
     let texts = texts.into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, text)| format!("{name}={text}"));

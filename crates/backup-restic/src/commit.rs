@@ -64,14 +64,7 @@ fn write_snapshot(opened: &Opened, snapshot: SnapshotFile, hostname: String) -> 
 }
 
 /// Adds the totals of the members to the directory `record`, and writes that.
-pub fn commit(
-    opened: &Opened,
-    lock: &Lock,
-    backup: &Backup,
-    record: &Path,
-    members: &[String],
-    may_remove: bool,
-) -> Result<()> {
+pub fn commit(opened: &Opened, lock: &Lock, backup: &Backup, record: &Path, members: &[String]) -> Result<()> {
     let snapshots = Snapshots::read(opened)?;
     let index = Index::read(opened)?;
     let mut audit = Audit::new(opened, &index, State::Sound);
@@ -84,7 +77,7 @@ pub fn commit(
     save_audited(opened, lock, index, backup, &record, backup.restic_host())?;
     // The backup is listed and whole by now, so nothing here can fail it. A draft that stays goes with its backup.
     for draft in snapshots.all.iter().filter(|part| catalog::id_of(part) == backup.id) {
-        if write_snapshot(opened, draft.clone(), backup.restic_host()).is_ok() && may_remove {
+        if write_snapshot(opened, draft.clone(), backup.restic_host()).is_ok() && !backup.is_append_only {
             let _ = opened.backend.remove(&path_of(FileType::Snapshot, &draft.id));
         }
     }

@@ -144,7 +144,9 @@ fn perform_in(opened: &Opened, access: &Access, task: Task, memo_file: Option<&P
                 key: Key::Master(serde_json::to_value(&opened.key)?),
                 ..access.clone()
             };
-            let mut backups = Snapshots::read(opened)?.backups();
+            let snapshots = Snapshots::read(opened)?;
+            let mut backups = snapshots.backups();
+            snapshots.add_receipts(opened, &mut backups)?;
             drills::add_results(opened, &mut backups)?;
             opened.require_presence()?;
             return Ok(json!([access, backups]));
@@ -156,7 +158,8 @@ fn perform_in(opened: &Opened, access: &Access, task: Task, memo_file: Option<&P
             return Ok(commit::save_part(opened, &lock_to_write()?, &backup, &members)?.into());
         }
         Task::Commit { backup, record, members } => {
-            commit::commit(opened, &lock_to_write()?, &backup, &record, &members, access.mode == Mode::ReadWrite)?;
+            let backup = Backup { is_append_only: access.mode == Mode::AppendOnly, ..backup };
+            commit::commit(opened, &lock_to_write()?, &backup, &record, &members)?;
         }
         Task::NoteDrill { backup, result, was_checked } => {
             let _lock = lock_to_write()?;

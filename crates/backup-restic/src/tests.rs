@@ -282,6 +282,22 @@ fn restricted_modes_remove_or_write_nothing() {
 }
 
 #[test]
+fn a_forged_record_changes_neither_the_age_nor_the_guard_of_a_backup() {
+    let mut fixture = Fixture::new();
+    fixture.access.mode = Mode::AppendOnly;
+    fixture.back_up("db");
+    fixture.sh("touch -d @60 repository/snapshots/*");
+    let listed = |fixture: &Fixture| fixture.run::<(Access, Vec<Backup>)>(Task::Open { may_create: false }).unwrap().1;
+    let real = listed(&fixture).remove(0);
+    assert!(real.is_append_only);
+    assert_eq!(real.received.unwrap().as_second(), 60);
+    fixture.access.mode = Mode::ReadWrite;
+    fixture.commit(Backup { time: Timestamp::now(), ..real.clone() });
+    let [found] = &listed(&fixture)[..] else { panic!() };
+    assert!(found.is_append_only && found.time == real.time && found.received > real.received);
+}
+
+#[test]
 #[ignore = "needs root"]
 fn a_drill_writes_nothing_if_its_data_does_not_fit() {
     let mut fixture = Fixture::new();

@@ -44,6 +44,12 @@ pub struct Backup {
     /// Whether that drill ran a check. If not, it has only seen the pods start.
     #[serde(default)]
     pub was_checked: bool,
+    /// Whether its cluster could not remove backups when it wrote this one.
+    #[serde(default)]
+    pub is_append_only: bool,
+    /// When the storage has received its record, by the storage's clock. Only repositories with such backups are asked.
+    #[serde(default)]
+    pub received: Option<Timestamp>,
 }
 
 impl Backup {

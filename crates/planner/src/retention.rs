@@ -4,6 +4,8 @@
 //! series or cluster get no verdict. The last backup with files of a volume stays while that volume is empty or left
 //! out, as it is if its disk is not mounted. The last backup of a claim stays once another claim has taken its name.
 
+mod hold;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -60,6 +62,7 @@ pub enum Reason {
     Monthly,
     LastWithFiles { volume: String },
     ScheduleChanged { until: Timestamp },
+    Held,
 }
 
 impl fmt::Display for Reason {
@@ -75,6 +78,7 @@ impl fmt::Display for Reason {
             Reason::Monthly => f.write_str("monthly"),
             Reason::LastWithFiles { volume } => write!(f, "last with files of {volume}"),
             Reason::ScheduleChanged { until } => write!(f, "schedule changed, until {}", until.strftime("%F")),
+            Reason::Held => f.write_str("append-only, for 7 days after it has expired"),
         }
     }
 }
@@ -86,8 +90,14 @@ pub fn expired(verdicts: Verdicts) -> Vec<String> {
     verdicts.into_iter().filter(|(_, reasons)| reasons.is_empty()).map(|(id, _)| id).collect()
 }
 
-/// Judges every series, by `instead` or else by the policy of its newest backup.
-pub fn judge_all(backups: &[Backup], instead: Option<Retention>) -> Verdicts {
+/// Judges every series for a pruning from outside the cluster, by `instead` or else by the policy of its newest backup.
+pub fn judge_all(backups: &[Backup], instead: Option<Retention>, now: Timestamp) -> Verdicts {
+    let mut verdicts = judge_by_rules(backups, instead);
+    hold::apply(&mut verdicts, backups, instead, now);
+    verdicts
+}
+
+fn judge_by_rules(backups: &[Backup], instead: Option<Retention>) -> Verdicts {
     let mut verdicts = Verdicts::new();
     let mut seen = BTreeSet::new();
     for newest in backups.iter().rev().filter(|backup| !backup.series.is_empty() && !backup.cluster.id.is_empty()) {
@@ -310,8 +320,8 @@ mod tests {
         ];
         assert_eq!(expired(Policy::default().judge(&backups, &backups[4])), ["03"]);
         assert_eq!(expired(Policy::default().judge(&backups, &backups[3])), ["01", "02"]);
-        assert!(judge_all(&backups, None).is_empty());
-        assert_eq!(expired(judge_all(&backups, Some(Retention::default()))), ["01", "02", "03"]);
+        assert!(judge_by_rules(&backups, None).is_empty());
+        assert_eq!(expired(judge_by_rules(&backups, Some(Retention::default()))), ["01", "02", "03"]);
     }
 
     #[test]

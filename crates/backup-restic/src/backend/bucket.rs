@@ -208,7 +208,13 @@ fn parse_page(text: &str) -> Option<Page> {
         let name = field(object, "Key")?.rsplit('/').next()?;
         if !name.is_empty() {
             let version = ["ETag", "LastModified"].map(|name| field(object, name).unwrap_or_default()).concat();
-            files.push(super::Listed { name: name.into(), size: field(object, "Size")?.parse().ok()?, version });
+            let written = field(object, "LastModified").and_then(|time| time.parse().ok());
+            files.push(super::Listed {
+                name: name.into(),
+                size: field(object, "Size")?.parse().ok()?,
+                version,
+                written,
+            });
         }
     }
     let next = field(root, "NextContinuationToken").map(str::to_owned);
@@ -281,10 +287,12 @@ mod tests {
         assert_eq!(
             page(files),
             Some(Page {
-                files: vec![super::super::Listed { name: "b".into(), size: 7, version: "e".into() }],
+                files: vec![super::super::Listed { name: "b".into(), size: 7, version: "e".into(), written: None }],
                 next: None
             })
         );
+        let dated = page(&files.replace("<ETag>", "<LastModified>1970-01-01T00:01:00.000Z</LastModified><ETag>"));
+        assert_eq!(dated.unwrap().files[0].written.unwrap().as_second(), 60);
         assert_eq!(page("<IsTruncated>true</IsTruncated>"), None);
         assert_eq!(page("<NextContinuationToken>x</NextContinuationToken>").unwrap().next.unwrap(), "x");
         assert_eq!(parse_page("<html>Sign in</html>"), None);

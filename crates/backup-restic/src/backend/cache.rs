@@ -51,7 +51,7 @@ impl Cache {
         let mut stale: BTreeSet<_> =
             fs::read_dir(&directory).into_iter().flatten().flatten().map(|entry| entry.file_name()).collect();
         let mut copies = self.copies.lock().unwrap_or_else(PoisonError::into_inner);
-        for Listed { name, size, version } in files {
+        for Listed { name, size, version, .. } in files {
             let Ok(id) = name.parse() else { continue };
             let copy = id_of(format!("{name} {size} {version}").as_bytes()).to_hex();
             stale.remove(std::ffi::OsStr::new(copy.as_str()));

@@ -32,6 +32,7 @@ impl super::Files for Directory {
                     name: path.file_name().unwrap_or_default().display().to_string(),
                     size: meta.len(),
                     version: format!("{}.{}", meta.ctime(), meta.ctime_nsec()),
+                    written: jiff::Timestamp::from_second(meta.mtime()).ok(),
                 }),
                 Err(error) => return Err(error.into()),
             }

@@ -284,6 +284,28 @@ fn a_restored_copy_leaves_the_backups_of_its_original_alone() {
     assert!(!restore("--data-dir fourth 2>&1").says("of cluster shop/").contains(&original));
 }
 
+#[test]
+fn pruning_from_outside_follows_new_rules_only_after_a_week() {
+    let cluster = &sets::cluster("append-only", 1);
+    let url = format!("local:{}/restic", cluster.dir.display());
+    let prune = |flags: &str| cluster.sh(&format!("RESTIC_PASSWORD=x stead repository prune {url} {flags}"));
+    cluster.kubectl("create secret generic key --from-literal RESTIC_PASSWORD=x").ok();
+    let secret = json!({"namespace": "default", "name": "key"});
+    cluster.apply(&object(
+        "BackupRepository",
+        "disk",
+        json!({"url": url, "secretRef": secret, "access": "AppendOnly"}),
+    ));
+    cluster.wait("backuprepository/disk", "condition=Ready");
+    for keep in [9, 1] {
+        cluster.stead(&format!("backup --keep {keep} --to {url}")).ok();
+    }
+    prune("--dry-run").says("for 7 days after it has expired");
+    prune("--yes").says("removed 0 of 2");
+    cluster.sh("touch -d '8 days ago' restic/snapshots/*").ok();
+    prune("--yes").says("removed 1 of 2");
+}
+
 /// The recipe of docs/servers.md.
 #[test]
 fn servers_that_have_lost_etcd_keep_their_volumes() {

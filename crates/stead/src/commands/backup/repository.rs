@@ -163,7 +163,7 @@ pub fn list(asked: &Flags, url: Option<&str>) -> Result<()> {
     );
     for access in all {
         let (_, backups) = during("opening the repository", |watcher| access.open(false, watcher))?;
-        tell!("{}\n{}", access.url, table(&backups, &retention::judge_all(&backups, None)));
+        tell!("{}\n{}", access.url, table(&backups, &retention::judge_all(&backups, None, stead_io::clock::now())));
     }
     Ok(())
 }
@@ -222,7 +222,7 @@ pub fn verify(asked: &Flags, url: &str) -> Result<()> {
 /// The retention of clusters that may only append. `--prune` has never asked, and gives no `consent`.
 pub fn prune(asked: &Flags, url: &str, consent: Option<Consent>) -> Result<()> {
     let (access, backups) = open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), false)?;
-    let verdicts = retention::judge_all(&backups, retention_of(asked));
+    let verdicts = retention::judge_all(&backups, retention_of(asked), stead_io::clock::now());
     if asked.dry_run {
         tell!("{}", table(&backups, &verdicts));
         return Ok(());
