@@ -14,7 +14,7 @@ use std::io::{Error, ErrorKind, Result};
 use std::path::Path;
 
 use stead_kinds::persistentvolume::identity::{Identity, State};
-use stead_planner::copies::{Age, Arrival, Verdict, compare, judge_arrival};
+use stead_planner::copies::{Age, Arrival, Disposal, Verdict, compare, judge_arrival, judge_stale};
 
 pub use self::fake::FakeVolumes;
 
@@ -52,8 +52,8 @@ pub enum Opening {
 pub enum CopyTask {
     /// Read the identities of these volumes, or of all, and update those that the objects expect here.
     Inspect { volumes: BTreeMap<String, Option<Expected>>, is_full: bool },
-    /// Delete a superseded copy if it still has this identity.
-    Discard { name: String, identity: Identity },
+    /// Delete a superseded copy or set it aside, if it still has this identity.
+    Discard { name: String, identity: Identity, disposal: Disposal },
     /// Delete the directory into which a move has copied.
     DiscardStaged { name: String },
 }
@@ -171,7 +171,7 @@ pub trait VolumeStore {
     }
 
     /// Gives a staged copy its name, unless this node has or had that data. Earlier releases send no identity.
-    fn install_volume(&mut self, staged: &Path, name: &str, identity: Option<&Identity>) -> Result<()> {
+    fn install_volume(&mut self, staged: &Path, name: &str, identity: Option<&Identity>, from: &str) -> Result<()> {
         if let Some(new) = identity
             && let Some(own) = self.find(name)?
             && own.is_whole()
@@ -196,27 +196,35 @@ pub trait VolumeStore {
             None => Identity::unknown(State::Gone).opened(self.new_token()?),
         };
         // In this order no crash leaves data under the identity of other data.
-        self.remove(name)?;
+        let disposal = self.identity(name)?.map_or(Disposal::Delete, |own| judge_stale(&own, from));
+        self.dispose_of(name, disposal)?;
         self.write(name, &identity)?;
         self.rename(staged, name)
     }
 
-    /// Deletes the copy if another supersedes it. Returns whether the directory is gone.
-    fn delete_superseded(&mut self, name: &str, by: &Identity) -> Result<bool> {
+    fn dispose_of(&mut self, name: &str, disposal: Disposal) -> Result<()> {
+        match disposal {
+            Disposal::Delete => self.remove(name),
+            Disposal::SetAside => self.make_orphan(name),
+        }
+    }
+
+    /// Discards the copy if that on the node `holder` supersedes it. Returns whether the directory is gone.
+    fn delete_superseded(&mut self, name: &str, by: &Identity, holder: &str) -> Result<bool> {
         if let Some(own) = self.find(name)?
             && compare(&own, by).is_stale()
         {
-            self.discard(name, &own)?;
+            self.discard(name, &own, judge_stale(&own, holder))?;
         }
         Ok(!self.has_directory(name)?)
     }
 
     /// The identity stays, so that objects from before the move cannot make the node create the volume anew.
-    fn discard(&mut self, name: &str, identity: &Identity) -> Result<()> {
+    fn discard(&mut self, name: &str, identity: &Identity, disposal: Disposal) -> Result<()> {
         if !identity.is_closed() || self.find(name)?.as_ref() != Some(identity) {
             return Ok(());
         }
-        self.remove(name)?;
+        self.dispose_of(name, disposal)?;
         self.write(name, &Identity { state: State::Gone, ..identity.clone() })
     }
 
@@ -345,8 +353,8 @@ pub trait VolumeStore {
     fn perform(&mut self, task: &CopyTask) -> Result<CopyOutcome> {
         match task {
             CopyTask::Inspect { volumes, is_full } => self.inspect(volumes, *is_full).map(CopyOutcome::Inspected),
-            CopyTask::Discard { name, identity } => {
-                self.discard(name, identity)?;
+            CopyTask::Discard { name, identity, disposal } => {
+                self.discard(name, identity, *disposal)?;
                 Ok(CopyOutcome::Discarded { name: name.clone() })
             }
             CopyTask::DiscardStaged { name } => {

@@ -38,7 +38,7 @@ pub struct Standing {
 }
 
 impl Standing {
-    /// Whether the copy may be deleted.
+    /// Whether the copy may give up its name. See [`judge_stale`].
     pub fn is_stale(self) -> bool {
         self.age == Age::Older && self.is_covered
     }
@@ -92,6 +92,24 @@ fn progress(identity: &Identity) -> u8 {
         State::Restored => 0,
         State::Open | State::Gone => 1,
         State::HandedOver { .. } | State::Received => 2,
+    }
+}
+
+/// What a node does with a stale copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disposal {
+    Delete,
+    /// The copy becomes an orphan.
+    SetAside,
+}
+
+/// `witness` is the node that says it has newer data. It may lie, so it counts only if this copy was sent to it: then it
+/// has got all the data anyway. A restored copy still has its backup.
+pub fn judge_stale(copy: &Identity, witness: &str) -> Disposal {
+    match &copy.state {
+        State::HandedOver { to } if to == witness => Disposal::Delete,
+        State::Restored => Disposal::Delete,
+        _ => Disposal::SetAside,
     }
 }
 

@@ -167,30 +167,30 @@ impl Host {
     }
 
     /// See [`VolumeStore::install_volume`]. `staged` may be the volume itself on another node of this process.
-    pub fn install_volume(&self, staged: &Path, name: &str, identity: Option<&Identity>) -> io::Result<()> {
+    pub fn install_volume(&self, staged: &Path, name: &str, identity: Option<&Identity>, from: &str) -> io::Result<()> {
         let neighbours = self.neighbours();
         let source = neighbours.iter().find(|host| host.node() != self.node() && host.paths.volume(name) == staged);
         let Some(source) = source else {
-            return self.change_volumes(disk_of(name), |store| store.install_volume(staged, name, identity));
+            return self.change_volumes(disk_of(name), |store| store.install_volume(staged, name, identity, from));
         };
         // Two moves in opposite directions would otherwise each hold the lock that the other waits for.
         let _one_at_a_time = neighbours[0].locks.lock(&format!("move between nodes on {:?}", disk_of(name)));
-        let mut from = source.lock_volumes(disk_of(name))?;
-        let found = from.identity(name)?;
+        let mut sender = source.lock_volumes(disk_of(name))?;
+        let found = sender.identity(name)?;
         if found.as_ref().is_some_and(|found| !identity.is_some_and(|new| compare(found, new).is_covered)) {
             let text = format!("volume {name} has been in use since it was handed over");
             return Err(io::Error::new(ErrorKind::NotFound, text));
         }
-        self.change_volumes(disk_of(name), |store| store.install_volume(staged, name, identity))?;
-        match from.find(name)? {
-            Some(left) if left.state == State::Gone && found.is_some() => from.write(name, &left),
+        self.change_volumes(disk_of(name), |store| store.install_volume(staged, name, identity, from))?;
+        match sender.find(name)? {
+            Some(left) if left.state == State::Gone && found.is_some() => sender.write(name, &left),
             _ => Ok(()),
         }
     }
 
     /// See [`VolumeStore::delete_superseded`].
-    pub fn delete_superseded(&self, name: &str, by: &Identity) -> io::Result<bool> {
-        self.change_volumes(disk_of(name), |store| store.delete_superseded(name, by))
+    pub fn delete_superseded(&self, name: &str, by: &Identity, holder: &str) -> io::Result<bool> {
+        self.change_volumes(disk_of(name), |store| store.delete_superseded(name, by, holder))
     }
 }
 
@@ -331,6 +331,9 @@ impl VolumeStore for Store<'_> {
     }
 
     fn make_orphan(&mut self, name: &str) -> io::Result<()> {
+        let path = self.host.volume_path(name)?;
+        let _ = record::remove_all(&self.host.ledgers_of(name));
+        let _change = self.host.gate.enter_for(vec![path]);
         named_disks::inheritance::make_orphan(&self.host.paths.beside(name), name).map(drop)
     }
 

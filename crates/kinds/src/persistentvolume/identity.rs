@@ -22,7 +22,7 @@ pub const ADOPT: &str = "stead.local/adopt-copy";
 pub const DISMISSED: &str = "stead.local/dismissed-copies";
 /// On the Lease of a node, by that node: the [`Report`] of copies that may have a rival elsewhere.
 pub const HELD: &str = "stead.local/volume-copies";
-/// On the Lease of a node, by the controller: the part of that report which the node is to delete.
+/// On the Lease of a node, by the controller: the part of that report which the node is to delete or set aside.
 pub const SUPERSEDED: &str = "stead.local/superseded-copies";
 
 /// The directory beside the volumes of a node that has a file for each identity.
@@ -148,6 +148,9 @@ pub struct Report {
     /// The node's own volumes whose copies have come on a named disk, and wait for an administrator's choice.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub undecided: BTreeSet<String>,
+    /// In the controller's answer: those of the copies that the node has to keep as orphans.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub kept: BTreeSet<String>,
     /// Whether the node has more copies than an annotation can hold.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_truncated: bool,

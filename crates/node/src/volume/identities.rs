@@ -19,7 +19,7 @@ use stead_kinds::persistentvolume::identity::{
 };
 use stead_kinds::persistentvolume::moves::{self, Move, SEALED};
 use stead_kinds::persistentvolume::replicas::Replicas;
-use stead_planner::copies::{Age, compare};
+use stead_planner::copies::{Age, Disposal, compare};
 use stead_store::Snapshot;
 
 use super::directory_owner::{VOLUMES, resource};
@@ -346,7 +346,8 @@ impl NodeAgent {
                 || self.reclaim.copies.values().any(|source| *source == name);
             let is_held = self.identities.reported.get(&name) == Some(&identity);
             if is_held && !is_needed && self.identities.discarding.insert(name.clone()) {
-                self.begin_copy_task(CopyTask::Discard { name, identity });
+                let disposal = if superseded.kept.contains(&name) { Disposal::SetAside } else { Disposal::Delete };
+                self.begin_copy_task(CopyTask::Discard { name, identity, disposal });
             }
         }
     }

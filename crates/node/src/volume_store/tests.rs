@@ -25,7 +25,7 @@ fn stage(from: &mut FakeVolumes, to: &mut FakeVolumes) -> Identity {
 }
 
 fn install(store: &mut FakeVolumes, identity: &Identity) -> Result<()> {
-    store.install_volume(Path::new(STAGED), NAME, Some(identity))
+    store.install_volume(Path::new(STAGED), NAME, Some(identity), "other")
 }
 
 #[test]
@@ -36,10 +36,28 @@ fn a_remembered_clean_up_spares_a_volume_that_has_come_back() {
     assert!(a.require_open(NAME).is_err() && b.require_open(NAME).is_err());
     let back = stage(&mut b, &mut a);
     install(&mut a, &back).unwrap();
-    assert!(b.delete_superseded(NAME, &back).unwrap());
-    assert!(!a.delete_superseded(NAME, &there).unwrap());
+    assert!(b.delete_superseded(NAME, &back, "other").unwrap());
+    assert!(!a.delete_superseded(NAME, &there, "other").unwrap());
     assert_eq!(a.identity(NAME).unwrap().unwrap().generation, 3);
     assert!(b.require_open(NAME).is_err(), "it would be created empty");
+}
+
+#[test]
+fn a_machine_that_passes_off_an_old_copy_costs_no_data() {
+    for is_overwritten in [false, true] {
+        let [mut liar, mut honest, _] = machines();
+        let there = stage(&mut liar, &mut honest);
+        install(&mut honest, &there).unwrap();
+        liar.directories.insert(NAME.into(), Vec::new());
+        open_and_write(&mut liar, 1);
+        if is_overwritten {
+            let forged = stage(&mut liar, &mut honest);
+            install(&mut honest, &forged).unwrap();
+        } else {
+            assert!(honest.delete_superseded(NAME, &liar.identities[NAME], "other").unwrap());
+        }
+        assert!(honest.directories.values().any(|writes| *writes == [0]));
+    }
 }
 
 #[test]
@@ -68,7 +86,7 @@ fn a_backup_never_supersedes_the_copy_that_it_was_taken_from() {
     assert!(b.hand_over(NAME, "c").is_err() && b.begin_refill(NAME).is_err());
     assert!(compare(&b.identity(NAME).unwrap().unwrap(), &a.hand_over(NAME, "c").unwrap()).is_stale());
     open_and_write(&mut b, 1);
-    assert!(!a.delete_superseded(NAME, &b.identity(NAME).unwrap().unwrap()).unwrap());
+    assert!(!a.delete_superseded(NAME, &b.identity(NAME).unwrap().unwrap(), "other").unwrap());
 }
 
 #[test]
@@ -166,7 +184,7 @@ fn no_order_of_orders_loses_a_write() {
                     store.steps_left = None;
                 }
                 3 if !seen.is_empty() => {
-                    store.delete_superseded(NAME, &seen[below(seen.len())]).unwrap();
+                    store.delete_superseded(NAME, &seen[below(seen.len())], "other").unwrap();
                 }
                 _ => {}
             }

@@ -114,7 +114,7 @@ impl Machine {
                 Step::Install => {
                     let seal = self.seals.get(&order.uid).cloned().unwrap_or(Some(Identities::new()));
                     let sealed = seal.ok_or_else(|| FailureKind::Damaged.because("its copy is not complete"))?;
-                    let installed = self.disk().install_volume(Path::new(&staged), name, sealed.get(name));
+                    let installed = self.disk().install_volume(Path::new(&staged), name, sealed.get(name), &state.from);
                     installed.map_err(|error| FailureKind::Damaged.because(error.to_string()))?;
                 }
                 Step::Identify => {
@@ -122,7 +122,7 @@ impl Machine {
                 }
                 Step::DeleteSource(newer) => {
                     if let Some(by) = superseding(objects, state, name, own, newer) {
-                        self.disk().delete_superseded(name, &by).map_err(refused)?;
+                        self.disk().delete_superseded(name, &by, &state.to).map_err(refused)?;
                     }
                 }
             }

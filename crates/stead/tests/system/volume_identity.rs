@@ -67,6 +67,27 @@ fn a_diverged_copy_is_a_problem_until_it_is_dismissed_or_taken() {
 }
 
 #[test]
+fn a_node_that_passes_off_an_old_copy_has_the_real_one_set_aside_and_not_deleted() {
+    let cluster = &with_database("old-copy");
+    let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    let file = |node: &str| cluster.dir.join(format!("data/nodes/{node}/volumes/.identities/{volume}"));
+    cluster.eventually(&format!("test -e {}", file("node-0").display()));
+    cluster.stead("down").ok();
+    cluster
+        .sh(&format!("cd data/nodes && cp -a node-0/volumes node-1 && echo friday > node-1/volumes/{volume}/day"))
+        .ok();
+    let mut forged: serde_json::Value = serde_json::from_slice(&std::fs::read(file("node-0")).unwrap()).unwrap();
+    let mut real = forged.clone();
+    (real["token"], real["state"], forged["ancestors"]) = (json!("real"), json!("Received"), json!(["real"]));
+    std::fs::write(file("node-0"), forged.to_string()).unwrap();
+    std::fs::write(file("node-1"), real.to_string()).unwrap();
+    cluster.start("").ok();
+    cluster.eventually("stead volume list --data-dir data | grep '| orphan | node-1 | default/data-db-0 |'");
+    cluster.stead("volume adopt $(ls data/nodes/node-1/volumes) --yes").ok();
+    runs_with(cluster, "node-1", "friday");
+}
+
+#[test]
 fn restored_objects_follow_a_move_and_restored_data_wins() {
     let cluster = &with_database("follow");
     cluster.stead("checkpoint monday").ok();

@@ -246,7 +246,7 @@ impl<'a> Mover<'a> {
             if self.is_rename(state) {
                 staged = host(self.server, &state.from)?.volume_path(name)?;
             }
-            match host(self.server, &state.to)?.install_volume(&staged, name, identities.get(name)) {
+            match host(self.server, &state.to)?.install_volume(&staged, name, identities.get(name), &state.from) {
                 Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists) => {
                     bail!(FailureKind::Damaged.because(error.to_string()))
                 }
@@ -271,7 +271,7 @@ impl<'a> Mover<'a> {
         let source = host(self.server, &state.from)?;
         for name in &state.volumes {
             if let Some(by) = superseding(&self.server.snapshot(), state, name, source.identity(name)?, newer) {
-                source.delete_superseded(name, &by)?;
+                source.delete_superseded(name, &by, &state.to)?;
             }
         }
         Ok(())

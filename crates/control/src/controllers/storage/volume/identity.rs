@@ -6,6 +6,7 @@
 //! - A volume is never taken from a node that has it open. Another node gets it only by knowing its token, or its uid
 //!   if no token was recorded.
 //! - Only the volume's own node can show that a copy is superseded. Copies that have diverged are kept and named.
+//! - A node that lies about its copy has none deleted but the one that was sent to it, or a restored one.
 
 #[cfg(test)]
 mod tests;
@@ -19,7 +20,7 @@ use stead_kinds::persistentvolume::identity::{
     self, ADOPT, DISMISSED, HELD, Identity, NEWEST, NOTICE, RECORD, Record, Report, SUPERSEDED, State,
 };
 use stead_kinds::persistentvolume::moves::{self, Move, SEALED};
-use stead_planner::copies::{Age, compare};
+use stead_planner::copies::{Age, Disposal, compare, judge_stale};
 use stead_store::Event;
 
 use super::directory;
@@ -343,20 +344,27 @@ fn carry_out(view: &View, volume: &Object, decision: Decision) -> Plan {
 
 /// The node gets back its own identities, and so learns no token by which it could claim the volume.
 fn list_superseded(view: &View, lease: &Object) -> Plan {
-    let is_superseded = |name: &str, copy: &Identity| {
-        let Some(volume) = view.get(VOLUME, "", name) else { return false };
-        let Some(record) = Record::of(volume) else { return false };
-        record.node != *lease.key.name
+    let disposal = |name: &str, copy: &Identity| {
+        let volume = view.get(VOLUME, "", name)?;
+        let record = Record::of(volume)?;
+        let is_superseded = record.node != *lease.key.name
             && record.identity.is_open()
             && compare(copy, &record.identity).is_stale()
             && is_current(view, volume, &record)
             && ready_node(view, &record.node).is_some()
             && directory::error(volume).is_none()
-            && !is_moving(view, volume)
+            && !is_moving(view, volume);
+        is_superseded.then(|| judge_stale(copy, &record.node))
     };
-    let mut report = report_of(view, &lease.key.name).unwrap_or_default();
-    report.undecided.clear();
-    report.copies.retain(|name, copy| is_superseded(name, copy));
+    let held = report_of(view, &lease.key.name).unwrap_or_default();
+    let mut report = Report { epoch: held.epoch, is_truncated: held.is_truncated, ..Report::default() };
+    for (name, copy) in held.copies {
+        let Some(disposal) = disposal(&name, &copy) else { continue };
+        if disposal == Disposal::SetAside {
+            report.kept.insert(name.clone());
+        }
+        report.copies.insert(name, copy);
+    }
     let text = (!report.copies.is_empty()).then(|| report.text());
     let mut plan = Plan::none();
     if lease.meta.annotation(SUPERSEDED) != text.as_deref() {

@@ -116,6 +116,22 @@ fn only_a_current_record_has_a_copy_deleted() {
 }
 
 #[test]
+fn a_copy_is_deleted_only_on_the_word_of_the_node_that_it_was_sent_to() {
+    let sent_to = |node: &str| State::HandedOver { to: node.into() };
+    for (state, is_kept) in
+        [(sent_to("a"), false), (State::Restored, false), (sent_to("c"), true), (State::Received, true)]
+    {
+        let world = cluster(second(), Some(first(state)));
+        let actions = reconcile(&world.view(), &Key::new(LEASE, NODE_LEASES, "b")).actions;
+        let [crate::plan::Action::Update { value, .. }] = &actions[..] else { panic!("{actions:?}") };
+        let answer: Report =
+            serde_json::from_str(value["metadata"]["annotations"][SUPERSEDED].as_str().unwrap()).unwrap();
+        assert!(answer.copies.contains_key("v"));
+        assert_eq!(answer.kept.contains("v"), is_kept);
+    }
+}
+
+#[test]
 fn a_copy_is_named_until_that_very_one_is_dismissed() {
     let restored = first(State::Restored).opened("restored".into());
     let mut world = cluster(restored, Some(first(State::Open)));
