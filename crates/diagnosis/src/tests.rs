@@ -111,7 +111,7 @@ fn missing_data_explains_a_crash_and_a_second_copy_does_not() {
         status: {containerStatuses: [{name: c, restartCount: 9, state: {waiting: {reason: CrashLoopBackOff}},
             lastState: {terminated: {exitCode: 1, finishedAt: THEN}}}]}";
     let found = |state| {
-        let record = Record { node: "x".into(), identity: Identity { uid: VOLUME.into(), ..Identity::unknown(state) } };
+        let record = Record::new("x", Identity { uid: VOLUME.into(), ..Identity::unknown(state) });
         let volume = stead_json::json!({
             "metadata": {"annotations": {RECORD: record.text(), NOTICE: "node y has another"}},
             "spec": {"claimRef": {"namespace": "n", "name": "x", "uid": CLAIM}},

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Error, ErrorKind, Result};
 use std::path::Path;
 
+use jiff::Timestamp;
 use stead_kinds::persistentvolume::identity::{Identity, State};
 use stead_planner::copies::{Age, Arrival, Disposal, Verdict, compare, judge_arrival, judge_stale};
 
@@ -31,6 +32,7 @@ pub struct Expected {
     /// The failovers of a replicated volume are counted in its object.
     pub least_generation: u64,
     pub recorded: Option<Identity>,
+    pub in_use_until: Option<Timestamp>,
     pub opening: Opening,
     /// Whether an administrator has chosen the copy on this node.
     pub is_adopted: bool,
@@ -258,7 +260,7 @@ pub trait VolumeStore {
         // An interrupted run may have renamed the directory already.
         if self.has_directory(name)? {
             let copy = self.find(name)?.unwrap_or_default();
-            match judge_arrival(arrival, &copy, expected.recorded.as_ref()) {
+            match judge_arrival(arrival, &copy, expected.recorded.as_ref(), expected.in_use_until) {
                 Verdict::Use => {
                     if copy.is_open() {
                         let is_chosen = arrival == Arrival::Chosen || copy.token.is_empty();

@@ -16,6 +16,8 @@ use stead_kinds::persistentvolume::identity::{Identity, State};
 
 /// How often a running machine stamps its named disks.
 pub const STAMP_INTERVAL: Duration = Duration::from_secs(10);
+/// The time from a disk's last stamp until the cluster has noticed that the disk is gone.
+const NOTICED_WITHIN: Duration = STAMP_INTERVAL.saturating_mul(3);
 
 /// Where a copy stands in the history of its volume, seen from a reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,6 +125,16 @@ pub enum Arrival {
     Chosen,
     /// A restore has data of the volume, too, and could not tell which is newer.
     Contested,
+    /// The machine had no stamp of this disk, so it may be an old image. It was last stamped at `last_use`.
+    Unfamiliar { last_use: Timestamp, added: Timestamp },
+}
+
+impl Arrival {
+    /// Whether adding the disk again must leave this mark, because the stamps that the machine has written since prove
+    /// nothing.
+    pub fn is_in_doubt(self) -> bool {
+        matches!(self, Arrival::Contested | Arrival::Unfamiliar { .. })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,16 +147,30 @@ pub enum Verdict {
 }
 
 /// What a node does with a copy that has arrived, given the record in its PersistentVolume.
-pub fn judge_arrival(arrival: Arrival, copy: &Identity, recorded: Option<&Identity>) -> Verdict {
-    match (arrival, recorded) {
-        (Arrival::Chosen, _) | (Arrival::Unchecked, None) => Verdict::Use,
-        (Arrival::Contested, _) => Verdict::Wait,
-        (Arrival::Unchecked, Some(recorded)) => match compare(copy, recorded).age {
-            Age::Same | Age::Newer | Age::Replacement => Verdict::Use,
-            Age::Older => Verdict::SetAside,
-            Age::Unknown => Verdict::Wait,
-        },
+pub fn judge_arrival(
+    arrival: Arrival,
+    copy: &Identity,
+    recorded: Option<&Identity>,
+    in_use_until: Option<Timestamp>,
+) -> Verdict {
+    let may_be_image = match arrival {
+        Arrival::Chosen => return Verdict::Use,
+        Arrival::Contested => return Verdict::Wait,
+        Arrival::Unchecked => false,
+        // If nobody has seen the use end, it may have lasted until the disk came here.
+        Arrival::Unfamiliar { last_use, added } => is_behind(last_use, in_use_until.unwrap_or(added), NOTICED_WITHIN),
+    };
+    let Some(recorded) = recorded else { return Verdict::Use };
+    match compare(copy, recorded).age {
+        Age::Older => Verdict::SetAside,
+        Age::Same | Age::Newer | Age::Replacement if !may_be_image => Verdict::Use,
+        _ => Verdict::Wait,
     }
+}
+
+/// An old image has the identity of its original. Clocks can be wrong, so this only makes Stead ask.
+fn is_behind(stamp: Timestamp, known_use: Timestamp, margin: Duration) -> bool {
+    Duration::try_from(known_use.duration_since(stamp)).is_ok_and(|idle| idle > margin)
 }
 
 /// A volume on a named disk that has outlived its machine.
@@ -172,10 +198,13 @@ pub fn judge_survivor(survivor: &Survivor, saved: &SavedCopy) -> Option<Arrival>
     if copy.state == State::Restored {
         return None;
     }
-    // An old image has the identity of its original. Clocks can be wrong, so this only makes Stead ask.
-    let idle = survivor.last_use.zip(saved.time).and_then(|(used, saved)| saved.duration_since(used).try_into().ok());
-    match judge_arrival(Arrival::Unchecked, copy, Some(&saved.identity)) {
-        Verdict::Use if idle > Some(2 * STAMP_INTERVAL) => Some(Arrival::Contested),
+    let last_use = match arrival {
+        Some(Arrival::Unfamiliar { last_use, .. }) => Some(last_use),
+        _ => survivor.last_use,
+    };
+    let may_be_image = last_use.zip(saved.time).is_some_and(|(used, saved)| is_behind(used, saved, 2 * STAMP_INTERVAL));
+    match judge_arrival(Arrival::Unchecked, copy, Some(&saved.identity), None) {
+        Verdict::Use if may_be_image => Some(Arrival::Contested),
         Verdict::Use => Some(Arrival::Unchecked),
         Verdict::Wait => Some(Arrival::Contested),
         Verdict::SetAside => None,

@@ -161,7 +161,7 @@ fn known_trouble_lowers_the_answer() {
     annotate(world, "stead.local/directory-error", Value::Null);
     assert_eq!(outcomes(world)[0], Whole);
     let identity = Identity { uid: "pv-data-db-0".into(), ..Identity::unknown(State::Gone) };
-    annotate(world, "stead.local/identity", json!(Record { node: "a".into(), identity }.text()));
+    annotate(world, "stead.local/identity", json!(Record::new("a", identity).text()));
     assert_eq!(outcomes(world)[..2], [Depends; 2]);
 }
 

@@ -1,7 +1,7 @@
 //! NoOldCopy: the real rules of nodes and restores for one volume on named disks.
 //!
-//! An administrator copies disks, swaps them, resets the cluster and restores backups, and the node dies between any
-//! two steps. The machine never remembers its disks, so only identities and stamps protect the pod. Writes are numbered
+//! An administrator copies and swaps disks, reinstalls the machine, resets the cluster and restores backups, and the node
+//! dies between any two steps. The machine never remembers its disks, so only identities and stamps protect the pod. Writes are numbered
 //! across all disks, and the checks go by those numbers alone.
 
 use std::collections::BTreeMap;
@@ -28,6 +28,8 @@ pub enum Sabotage {
     PreferBackup,
     /// A restore does not look at the stamp of the disk.
     IgnoreStamps,
+    /// A reinstalled machine takes any image for its disk.
+    TrustImages,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -90,7 +92,7 @@ impl World {
         if self.backups.is_empty() || self.rng.percent(30) {
             self.backups.push(self.known.clone());
         }
-        match self.rng.below(7) {
+        match self.rng.below(8) {
             0 => self.move_to_copy(),
             1 | 2 => self.swap_disk(),
             3 => self.reset(),
@@ -99,6 +101,7 @@ impl World {
                 self.swap_disk();
                 self.known = self.any_backup();
             }
+            6 => self.reinstall_machine(),
             _ => self.restore_cluster()?,
         }
         Ok(())
@@ -151,15 +154,30 @@ impl World {
         self.disk.directories.insert(NAME.into(), self.known.data.clone());
     }
 
-    fn restore_cluster(&mut self) -> Result<()> {
-        self.swap_disk();
-        let saved = self.restore_objects();
-        // The disk may be an image from before its last write.
+    /// The disk may be an image from before its last write.
+    fn maybe_take_image(&mut self) {
         if let Some(data) = self.disk.directories.get_mut(NAME).filter(|data| data.len() > 1)
             && self.rng.percent(20)
         {
             data.pop();
         }
+    }
+
+    fn reinstall_machine(&mut self) {
+        self.maybe_take_image();
+        let arrival = match time_of(&self.disk.directories[NAME]) {
+            Some(last_use) if self.sabotage != Some(Sabotage::TrustImages) => {
+                Arrival::Unfamiliar { last_use, added: Timestamp::MAX }
+            }
+            _ => Arrival::Unchecked,
+        };
+        self.disk.arrivals.insert(NAME.into(), arrival);
+    }
+
+    fn restore_cluster(&mut self) -> Result<()> {
+        self.swap_disk();
+        let saved = self.restore_objects();
+        self.maybe_take_image();
         let survivor = Survivor {
             identity: self.disk.identity(NAME)?.unwrap_or_default(),
             arrival: self.disk.arrival(NAME)?,
@@ -185,8 +203,13 @@ impl World {
 
     /// The first attempt may die half way. Returns whether the node asks for a choice.
     fn inspect(&mut self, choice: Expected) -> Result<bool> {
-        let expected =
-            Expected { uid: "v".into(), recorded: self.known.record.clone(), opening: Opening::Any, ..choice };
+        let expected = Expected {
+            uid: "v".into(),
+            recorded: self.known.record.clone(),
+            in_use_until: time_of(&self.known.data).filter(|_| self.rng.percent(80)),
+            opening: Opening::Any,
+            ..choice
+        };
         let volumes = BTreeMap::from([(NAME.to_owned(), Some(expected))]);
         let count = self.disk.directories.len();
         self.disk.steps_left = Some(self.rng.below(6) as u32);
@@ -241,6 +264,7 @@ mod tests {
             (Sabotage::KeepToken, "NoOldCopy"),
             (Sabotage::PreferBackup, "Intact"),
             (Sabotage::IgnoreStamps, "NoOldCopy"),
+            (Sabotage::TrustImages, "NoOldCopy"),
         ] {
             assert!((0..40).any(|seed| run(seed, Some(sabotage)).is_err_and(|why| why.contains(rule))), "{sabotage:?}");
         }

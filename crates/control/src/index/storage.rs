@@ -153,6 +153,10 @@ impl Storage {
         sums.map_while(move |((own, node), bytes)| (own == disk).then_some((node.as_str(), *bytes)))
     }
 
+    pub fn has_named_disks(&self) -> bool {
+        !self.on_disks.is_empty()
+    }
+
     fn count_share(&mut self, volume: Option<&Object>, apply: fn(u128, u128) -> u128) {
         let Some(share) = volume.and_then(Share::of) else { return };
         let key = (share.disk.to_owned(), share.node);

@@ -52,7 +52,11 @@ pub fn is_foreign(data_dir: &Path, node: &str, name: &str) -> bool {
 }
 
 pub fn of(data_dir: &Path, volume: &str) -> Result<Option<Arrival>> {
-    root_of(data_dir, volume).map_or(Ok(None), |root| record::read(&file_in(&root, volume)))
+    root_of(data_dir, volume).map_or(Ok(None), |root| read(&root, volume))
+}
+
+pub(super) fn read(root: &Path, volume: &str) -> Result<Option<Arrival>> {
+    record::read(&file_in(root, volume))
 }
 
 pub(crate) fn forget(data_dir: &Path, volume: &str) -> Result<()> {

@@ -58,6 +58,12 @@ impl NamedDisk {
         record::write_durably(&self.stamp_file(), &stamp)
     }
 
+    /// The last stamp of the disk in this directory, if the machine has none of its own to compare it with.
+    pub(super) fn unfamiliar_stamp(&self, directory: &Path) -> Option<Timestamp> {
+        let found = read(&directory.join(ROOT).join(FILE))?;
+        read(&self.stamp_file()).is_none_or(|known| known.id != found.id).then_some(found.time)
+    }
+
     /// Describes the disk in this directory if it has gone back in time.
     pub(super) fn as_old_image(&self, directory: &Path, record: &Record) -> Option<String> {
         // In this order, a stamp that advances meanwhile cannot make the disk look old.

@@ -58,8 +58,16 @@ impl NamedDisk {
         if copied.is_some() {
             copy::sync_file_systems([root.clone()])?;
         }
-        let arrival = if choice.is_some() { Arrival::Chosen } else { Arrival::Unchecked };
-        volumes.iter().try_for_each(|volume| arrivals::mark(&root, volume, arrival))?;
+        let arrival = match self.unfamiliar_stamp(directory) {
+            _ if choice.is_some() => Arrival::Chosen,
+            Some(last_use) => Arrival::Unfamiliar { last_use, added: stead_io::clock::now() },
+            None => Arrival::Unchecked,
+        };
+        for volume in volumes {
+            if choice.is_some() || !arrivals::read(&root, volume)?.is_some_and(Arrival::is_in_doubt) {
+                arrivals::mark(&root, volume, arrival)?;
+            }
+        }
         mark_snapshots(&root, &contents)
     }
 }
@@ -188,6 +196,25 @@ mod tests {
         assert_eq!(write("copy/v/row", "old", 1), Some("v/row".into()));
         assert_eq!(write("copy/v/row", "new", 2), None);
         assert_eq!(write("copy/v/deleted", "", 1), Some("v/deleted".into()));
+    }
+
+    #[test]
+    fn a_reinstalled_machine_keeps_the_stamp_that_the_disk_has_come_with() {
+        let scratch = Scratch::new("disk-reinstalled");
+        let disk = disk_with_volume(&scratch);
+        let add_again = |choice| {
+            super::super::stamp::advance_all(&disk.data_dir);
+            disk.release().unwrap();
+            disk.add(&scratch.path().join("mnt"), None, choice).unwrap();
+            arrivals::read(&disk.link(), "pvc").unwrap().unwrap()
+        };
+        assert_eq!(add_again(None), Arrival::Unchecked);
+        let stamp = disk.last_use().unwrap();
+        fs::remove_dir_all(&disk.data_dir).unwrap();
+        disk.add(&scratch.path().join("mnt"), None, None).unwrap();
+        fs::create_dir_all(disk.data_dir.join("nodes/a")).unwrap();
+        assert!(matches!(add_again(None), Arrival::Unfamiliar { last_use, .. } if last_use == stamp));
+        assert_eq!(add_again(Some(Choice::Use)), Arrival::Chosen);
     }
 
     #[test]

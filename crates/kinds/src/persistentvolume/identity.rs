@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use stead_api::Object;
@@ -124,9 +125,16 @@ impl Identity {
 pub struct Record {
     pub node: String,
     pub identity: Identity,
+    /// By the controller, for a volume on a named disk: when its machine went silent or lost the disk.
+    #[serde(default, rename = "inUseUntil", skip_serializing_if = "Option::is_none")]
+    pub in_use_until: Option<Timestamp>,
 }
 
 impl Record {
+    pub fn new(node: &str, identity: Identity) -> Record {
+        Record { node: node.to_owned(), identity, in_use_until: None }
+    }
+
     /// A record does not count on an object that was made from the manifest of another.
     pub fn of(volume: &Object) -> Option<Record> {
         parse::<Record>(volume, RECORD).filter(|record| record.identity.uid == volume.meta.uid)

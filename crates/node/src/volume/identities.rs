@@ -13,6 +13,7 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use stead_api::request::{PatchType, Verb};
 use stead_api::{Object, Revision, Status};
 use stead_kinds::machine::{NODE_LEASES, epoch};
+use stead_kinds::names::NODE;
 use stead_kinds::persistentvolume::directory;
 use stead_kinds::persistentvolume::identity::{
     self, ADOPT, DISMISSED, Identity, NOTICE, Record, Report, SUPERSEDED, State,
@@ -150,6 +151,7 @@ fn expected(volume: &Object, node: &str, epoch: &str) -> Expected {
         is_released: volume.meta.is_deleting() || matches!(phase, Some("Released" | "Failed")),
         least_generation: Replicas::of(volume).map_or(0, |replicas| replicas.term.saturating_add(1)),
         recorded: Record::of(volume).map(|record| record.identity),
+        in_use_until: Record::of(volume).and_then(|record| record.in_use_until),
         opening,
         is_adopted: volume.meta.annotation(ADOPT) == Some(node),
         dismissed: identity::dismissed(volume.meta.annotation(DISMISSED)).remove(node),
@@ -320,16 +322,21 @@ impl NodeAgent {
         }
     }
 
-    /// Returns whether the object is right already.
+    /// Returns whether the object has that identity already.
     fn record_identity(&mut self, volume: &Object, found: Option<&Identity>) -> bool {
         let Some(identity) = to_record(volume, found) else { return true };
-        let record = Record { node: self.config.name.clone(), identity };
-        if Record::of(volume).as_ref() == Some(&record) {
-            return true;
+        let mut record = Record::new(&self.config.name, identity);
+        let known = Record::of(volume);
+        // In both cases the controller would write the time again.
+        let has_node = self.snapshot.as_ref().is_some_and(|all| all.find(NODE, "", &self.config.name).is_some());
+        if record.identity.state == State::Gone || !has_node {
+            record.in_use_until = known.as_ref().and_then(|known| known.in_use_until);
         }
-        let patch = identity_patch(volume, &record);
-        self.request(Pending::Identity, Verb::Patch(PatchType::Merge), resource(&volume.key), patch);
-        false
+        if known.as_ref() != Some(&record) {
+            let patch = identity_patch(volume, &record);
+            self.request(Pending::Identity, Verb::Patch(PatchType::Merge), resource(&volume.key), patch);
+        }
+        known.is_some_and(|known| known.node == record.node && known.identity == record.identity)
     }
 
     fn discard_superseded(&mut self, snapshot: &Snapshot) {

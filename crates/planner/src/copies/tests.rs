@@ -38,7 +38,22 @@ fn stored_identities_of_two_lineages_have_no_order_whatever_their_generations() 
     for mark in [r#""Unchecked""#, r#""Newer""#] {
         for generation in 1..=3 {
             let copy = Identity { generation, token: "other".into(), ..recorded.clone() };
-            assert_eq!(judge_arrival(serde_json::from_str(mark).unwrap(), &copy, Some(&recorded)), Verdict::Wait);
+            assert_eq!(judge_arrival(serde_json::from_str(mark).unwrap(), &copy, Some(&recorded), None), Verdict::Wait);
         }
+    }
+}
+
+#[test]
+fn an_unfamiliar_disk_is_used_only_if_its_stamp_is_as_late_as_its_known_use() {
+    let at = |seconds| Timestamp::from_second(seconds).unwrap();
+    let copy = Identity { token: "same".into(), ..Identity::default() };
+    for (added, in_use_until, verdict) in [
+        (9000, Some(110), Verdict::Use),
+        (9000, Some(200), Verdict::Wait),
+        (9000, None, Verdict::Wait),
+        (110, None, Verdict::Use),
+    ] {
+        let arrival = Arrival::Unfamiliar { last_use: at(100), added: at(added) };
+        assert_eq!(judge_arrival(arrival, &copy, Some(&copy), in_use_until.map(at)), verdict);
     }
 }

@@ -219,6 +219,36 @@ fn no_pod_starts_on_an_old_image_of_its_disk() {
     cluster.eventually("kubectl exec db-0 -- test -e /data/late");
 }
 
+#[test]
+fn a_reinstalled_node_tells_an_old_image_from_its_disk() {
+    let site = Site::up("disk-reinstalled");
+    let cluster = &site.cluster;
+    let _mounted = Mounted(cluster);
+    add_disk(cluster, "near", "1G");
+    sets::roll_out(cluster, &database_with_one_claim(cluster));
+    let written = &fill(cluster, "db-0", 1);
+    let image = crate::images::archive(&cluster.dir, &crate::images::busybox("box:1"));
+    let reinstall = |meanwhile: &str| {
+        cluster.eventually("grep -f near/disk.ssd.id mnt-near/*/.stamp.json");
+        for command in ["down", "disk remove ssd --keep-data", "delete"] {
+            cluster.sh(&format!("on near stead {command} --data-dir near")).ok();
+        }
+        cluster.kubectl("delete node near").ok();
+        cluster.eventually("kubectl get pv -o yaml | grep inUseUntil");
+        cluster.sh(&format!("{meanwhile} && stead disk add ssd mnt-near --data-dir near")).ok();
+        cluster.sh(&format!("{} && stead image load {} --data-dir near", site.join("near"), image.display())).ok();
+    };
+    reinstall("true");
+    has_data_on_disk(cluster, "db-0", written);
+    cluster.eventually("! kubectl get pv -o yaml | grep inUseUntil");
+
+    reinstall(r#"sed -i 's/"time":"[0-9]*/"time":"2020/' mnt-near/*/.stamp.json"#);
+    let adopt = advice(cluster, "adopt");
+    cluster.kubectl("exec db-0 -- true").fails();
+    cluster.stead(&adopt).ok();
+    has_data_on_disk(cluster, "db-0", written);
+}
+
 /// Leaves an old copy of the volume in `mnt-data`, a newer one in `all.tar`, and the running cluster without its disk.
 fn lose_second_disk(cluster: &Cluster) -> String {
     add_disk(cluster, "data", "3G");

@@ -82,7 +82,7 @@ fn a_node_that_passes_off_an_old_copy_has_the_real_one_set_aside_and_not_deleted
     std::fs::write(file("node-0"), forged.to_string()).unwrap();
     std::fs::write(file("node-1"), real.to_string()).unwrap();
     cluster.start("").ok();
-    cluster.eventually("stead volume list --data-dir data | grep '| orphan | node-1 | default/data-db-0 |'");
+    cluster.eventually("stead volume list --data-dir data | grep 'orphan .* node-1 .* default/data-db-0'");
     cluster.stead("volume adopt $(ls data/nodes/node-1/volumes) --yes").ok();
     runs_with(cluster, "node-1", "friday");
 }

@@ -23,6 +23,7 @@ pub mod ephemeral;
 pub mod follow;
 pub mod group_snapshot;
 pub mod identity;
+pub mod last_use;
 pub mod local_type;
 pub mod moves;
 mod nfs;

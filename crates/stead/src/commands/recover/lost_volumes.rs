@@ -148,6 +148,6 @@ fn relocate(client: Client, asked: &VolumeRestore) -> Result<()> {
     }
     // The node counts on from the recorded generation, which the adoption has dropped.
     let Ok(Record { identity, .. }) = record else { return Ok(()) };
-    let record = Record { node: asked.onto.clone(), identity: Identity { state: State::Gone, ..identity } };
+    let record = Record::new(&asked.onto, Identity { state: State::Gone, ..identity });
     client.patch_object(&key, &json!({"metadata": {"annotations": {RECORD: record.text()}}}))
 }

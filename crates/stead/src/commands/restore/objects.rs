@@ -163,7 +163,7 @@ fn mark_restored(volume: &mut Value) {
     }
     let saved = saved_identity(volume);
     let uid = volume["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
-    let record = Record { node: String::new(), identity: Identity { uid, state: State::Restored, ..saved } };
+    let record = Record::new("", Identity { uid, state: State::Restored, ..saved });
     volume["metadata"]["annotations"][identity::RECORD] = json!(record.text());
 }
 

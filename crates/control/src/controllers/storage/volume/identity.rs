@@ -332,7 +332,8 @@ fn carry_out(view: &View, volume: &Object, decision: Decision) -> Plan {
             annotate(&mut value, NEWEST, None);
             // In an adoption the old record stays, and tells the node which data its copy replaces.
             if let Some(identity) = identity {
-                annotate(&mut value, RECORD, Some(Record { node: name.to_owned(), identity }.text()));
+                let in_use_until = Record::of(volume).and_then(|record| record.in_use_until);
+                annotate(&mut value, RECORD, Some(Record { in_use_until, ..Record::new(name, identity) }.text()));
             }
         }
     }

@@ -152,7 +152,7 @@ fn a_restored_move_gives_its_volume_free_until_the_copy_is_confirmed() {
     site.begin_drain("a", "web-0");
     let name = site.the_move().volumes.remove(0);
     let uid = site.world.snapshot().find("persistentvolumes", "", &name).unwrap().meta.uid.clone();
-    let record = Record { node: "a".into(), identity: Identity { uid, ..Identity::unknown(State::Restored) } };
+    let record = Record::new("a", Identity { uid, ..Identity::unknown(State::Restored) });
     let patch = json!({"metadata": {"annotations": {RECORD: record.text()}}});
     site.world.merge_patch(&format!("/api/v1/persistentvolumes/{name}"), patch);
     site.wait(10);

@@ -37,7 +37,7 @@ fn cluster(on_a: Identity, on_b: Option<Identity>) -> World {
     put_node(&mut world, "b", "True");
     let mut volume = volume_of_existing("/v".as_ref(), "a", json!({}));
     volume["metadata"]["uid"] = json!("v1");
-    annotate(&mut volume, RECORD, Some(Record { node: "a".into(), identity: on_a }.text()));
+    annotate(&mut volume, RECORD, Some(Record::new("a", on_a).text()));
     annotate(&mut volume, NEWEST, Some("yesterday/first".into()));
     world.put(VOLUME, volume);
     report(&mut world, "a", "today", None);
