@@ -105,8 +105,8 @@ pub enum Disposal {
     SetAside,
 }
 
-/// `witness` is the node that says it has newer data. It may lie, so it counts only if this copy was sent to it: then it
-/// has got all the data anyway. A restored copy still has its backup.
+/// `witness` is the node that says it has newer data. It may lie, so it counts only if this copy was sent to it: then
+/// it has got all the data anyway. A restored copy still has its backup.
 pub fn judge_stale(copy: &Identity, witness: &str) -> Disposal {
     match &copy.state {
         State::HandedOver { to } if to == witness => Disposal::Delete,

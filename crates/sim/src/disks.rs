@@ -1,8 +1,8 @@
 //! NoOldCopy: the real rules of nodes and restores for one volume on named disks.
 //!
-//! An administrator copies and swaps disks, reinstalls the machine, resets the cluster and restores backups, and the node
-//! dies between any two steps. The machine never remembers its disks, so only identities and stamps protect the pod. Writes are numbered
-//! across all disks, and the checks go by those numbers alone.
+//! An administrator copies and swaps disks, reinstalls the machine, resets the cluster and restores backups, and the
+//! node dies between any two steps. The machine never remembers its disks, so only identities and stamps protect the
+//! pod. Writes are numbered across all disks, and the checks go by those numbers alone.
 
 use std::collections::BTreeMap;
 use std::io::{Error, Result};
