@@ -294,8 +294,8 @@ impl<'a> Planner<'a> {
     fn remark_on_disk(&mut self, volume: &Volume, onto: &str) {
         let Some(disk) = &volume.disk else { return };
         let remark = format!(
-            "node {onto} reports no disk {disk}, and restores onto that fail until it is there: mount it, or run \
-             `stead disk add {disk} DIRECTORY` on that machine"
+            "node {onto} has no usable disk {disk}, and restores onto that fail until it has: on that machine, \
+             `stead disk list` says what is wrong with it, and `stead disk add {disk} DIRECTORY` adds one"
         );
         let has_disk = self.machine(onto).is_some_and(|machine| machine.disks.contains(disk));
         if !has_disk && !self.plan.remarks.contains(&remark) {

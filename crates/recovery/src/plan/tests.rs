@@ -111,7 +111,7 @@ fn a_mistyped_name_changes_nothing() {
 fn the_plan_names_a_disk_that_the_heir_lacks() {
     let mut found = site(Here::Works, [Answers, Answers, Silent]);
     found.volumes[3].disk = Some("ssd".into());
-    assert!(plan(&found, &Wishes::default()).remarks[0].starts_with("node a reports no disk ssd"));
+    assert!(plan(&found, &Wishes::default()).remarks[0].starts_with("node a has no usable disk ssd"));
     found.machines[2].disks.push("ssd".into());
     assert_eq!(outline(&found, &[]), "-d d>c");
     assert!(plan(&found, &Wishes::default()).remarks.is_empty());

@@ -205,7 +205,9 @@ impl Run {
     fn set_restore(&mut self, fault: Fault) -> Option<()> {
         let backup = self.dice.pick(self.model.backups.keys()).filter(|_| self.model.sets.len() <= SETS_MAX)?;
         let (name, [data, wal]) = (format!("copy{}", self.step), self.model.backups[&backup].clone());
-        let command = self.manifest(&[object("stead.local/v1", "SetRestore", &name, json!({"backup": backup}))]);
+        // The hooks of all sets write to one hostPath.
+        let spec = json!({"backup": backup, "reachOriginal": true});
+        let command = self.manifest(&[object("stead.local/v1", "SetRestore", &name, spec)]);
         let deletes_backup = self.dice.below(2) == 0 && !matches!(fault, Fault::MissingMount | Fault::FullStore);
         let deletion = format!(" && kubectl -n m wait --for=create sts/{name} && {DELETE} setbackup {backup}");
         self.attempt(fault, &(command + if deletes_backup { &deletion } else { "" }), |_, _| {});

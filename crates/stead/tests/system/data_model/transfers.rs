@@ -68,7 +68,7 @@ impl Run {
             "stead.local/v1",
             "SetRestore",
             &name,
-            json!({"backup": backup, "repository": "disk"}),
+            json!({"backup": backup, "repository": "disk", "reachOriginal": true}),
         )]);
         self.attempt(fault, &restore, |_, _| {});
         self.machine.cluster.wait(&format!("-n m setrestore/{name}"), "condition=Ready");

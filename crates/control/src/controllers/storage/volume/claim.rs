@@ -38,6 +38,8 @@ pub fn reconcile(view: &View, claim: &Arc<Object>) -> Plan {
                 }
                 None => plan.update(CLAIM, finalizers::without(claim, PROTECTION)),
             }
+        } else if matching::is_bound(claim) && directory::volume_of(view, claim).is_none() {
+            keep(view, claim, &mut plan);
         }
         return plan;
     }

@@ -175,6 +175,19 @@ fn claim_and_volume_become_bound_and_a_lost_volume_is_recorded() {
 }
 
 #[test]
+fn a_claim_that_is_being_deleted_is_lost_with_its_volume() {
+    let claim = r#"pvc data deleting finalizer=example.com/own annotation=pv.kubernetes.io/bind-completed:yes {"spec":{"volumeName":"disk"},"status":{"phase":"Bound"}}"#;
+    check(
+        claim,
+        "pvc/data",
+        expect![[r#"
+        status PersistentVolumeClaim data {"phase":"Lost"}
+        event persistentvolumeclaims/default/data Warning ClaimLost: Bound claim has lost its PersistentVolume. Data on the volume is lost!
+    "#]],
+    );
+}
+
+#[test]
 fn a_bound_claim_is_left_alone_until_it_differs_from_its_volume() {
     let bound = r#"sc standard {"allowVolumeExpansion":true}
         pv disk annotation=pv.kubernetes.io/provisioned-by:stead.local/directory {"spec":{"claimRef":{"namespace":"default","name":"data","uid":"pvc-data"}}}
