@@ -313,7 +313,12 @@ pub fn restore(_: &Cluster, _: &Object, value: &Value) -> Option<Advice> {
         Ok(read) => read.status,
         Err(why) => return unreadable(&why),
     };
-    if status.phase == Phase::Failed { failed(&status.message?) } else { None }
+    let why = status.message?;
+    match status.phase {
+        Phase::Failed => failed(&why),
+        Phase::Pending => advice!("waits: {why}", "correct that, and it goes on by itself"),
+        _ => None,
+    }
 }
 
 pub fn volume(_: &Cluster, _: &Object, value: &Value) -> Option<Advice> {

@@ -1,7 +1,6 @@
 //! The rules that decide about data: what a backup holds, which backup or copy a claim gets, and which backups stay.
 
 pub mod application;
-pub mod buckets;
 pub mod claims;
 pub mod clusters;
 pub mod coordination;

@@ -78,7 +78,7 @@ impl fmt::Display for Reason {
             Reason::Monthly => f.write_str("monthly"),
             Reason::LastWithFiles { volume } => write!(f, "last with files of {volume}"),
             Reason::ScheduleChanged { until } => write!(f, "schedule changed, until {}", until.strftime("%F")),
-            Reason::Held => f.write_str("append-only, for 7 days after it has expired"),
+            Reason::Held => f.write_str("expired, but held for 7 days (append-only)"),
         }
     }
 }

@@ -13,6 +13,8 @@ use stead_json::{Value, json};
 pub const APART_FROM: &str = "stead.local/apart-from";
 /// The StatefulSet that is the copy. Without this, the policy's whole namespace is.
 pub const APART_SET: &str = "stead.local/apart-set";
+/// With `true`, the copy connects only to pods of its namespace, DNS and the API.
+pub const APART_CLOSED: &str = "stead.local/apart-closed";
 
 /// The pods of a namespace or of one set. They are known by their names, because programs change their pods' labels.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,8 +45,8 @@ impl Party {
     /// What people have to know before they copy it inside the cluster.
     pub fn warning(&self) -> String {
         format!(
-            "a copy in the cluster can still reach its original through other namespaces, outside addresses, host paths, \
-             credentials in Secrets and rights of all ServiceAccounts; `{}` rules that out",
+            "a copy in the cluster has the original's credentials, and can still reach it through an operator or the \
+             rights of all ServiceAccounts; `{}` rules that out",
             self.sandbox_command()
         )
     }
@@ -64,8 +66,10 @@ impl fmt::Display for Party {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Separation {
     pub copy: Party,
-    /// A copy of a copy has several.
+    /// A copy of a copy has several, and one from another cluster has none.
     pub originals: BTreeSet<Party>,
+    /// The copy has the original's settings, so it would archive into the original's bucket, wherever that is.
+    pub is_closed: bool,
 }
 
 impl Separation {
@@ -80,8 +84,12 @@ impl Separation {
             Some((namespace, set)) => Party::new(namespace, Some(set)),
             None => Party::new(text, None),
         };
-        let originals = annotations[APART_FROM].as_str()?.split(',').map(str::trim).map(party).collect();
-        Some(Separation { copy: Party::new(namespace, annotations[APART_SET].as_str()), originals })
+        let names = annotations[APART_FROM].as_str()?.split(',').map(str::trim).filter(|name| !name.is_empty());
+        Some(Separation {
+            copy: Party::new(namespace, annotations[APART_SET].as_str()),
+            originals: names.map(party).collect(),
+            is_closed: annotations[APART_CLOSED] == "true",
+        })
     }
 
     pub fn name_for(set: &str) -> String {
@@ -99,15 +107,29 @@ impl Separation {
         if let Some(set) = &self.copy.set {
             annotations[APART_SET] = json!(set);
         }
+        if self.is_closed {
+            annotations[APART_CLOSED] = json!("true");
+        }
         let nobody = json!([{"key": "none", "operator": "Exists"}, {"key": "none", "operator": "DoesNotExist"}]);
         json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
             "metadata": {"name": &*self.key().name, "namespace": self.copy.namespace, "annotations": annotations},
             "spec": {"podSelector": {"matchExpressions": nobody}}})
     }
 
+    /// Says that it is closed, and how to open it.
+    pub fn closure_notice(&self) -> String {
+        format!(
+            "the copy cannot connect to other namespaces or outside addresses, where its original may have a bucket; \
+             once it has settings of its own, `kubectl -n {} annotate networkpolicy {} {APART_CLOSED}-` allows that",
+            self.copy.namespace,
+            self.key().name
+        )
+    }
+
     /// Whether it refuses connections from one pod to another.
     pub fn refuses(&self, from: &Key, to: &Key) -> bool {
         match [from, to].map(|pod| self.copy.has(&pod.namespace, &pod.name)) {
+            [true, false] if self.is_closed && to.namespace != from.namespace => true,
             [true, false] => self.originals.iter().any(|original| original.namespace == *to.namespace),
             [false, true] => self.originals.iter().any(|original| original.has(&from.namespace, &from.name)),
             _ => false,

@@ -38,10 +38,10 @@ pub struct RestoreSpec {
     /// The namespace that the backup in the repository was made in.
     #[cfg_attr(test, schemars(transform = immutable))]
     pub from_namespace: Option<String>,
-    /// Claims that the pods mount by name, and that the new set uses as they are.
+    /// Claims that the pods mount by name, and that the new set uses as they are. It can change their files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shared_claims: Vec<String>,
-    /// Lets a copy connect to the pods of the original's namespace, use the original's ServiceAccount and bucket, and
+    /// Lets a copy connect to the original and to anything else, use the original's ServiceAccount, and
     /// write to its `hostPath` and `nfs` volumes.
     pub reach_original: Option<bool>,
 }

@@ -158,7 +158,8 @@ pub struct Policy {
 pub struct Refusal {
     pub pods: Group,
     pub direction: Direction,
-    pub peers: GroupId,
+    /// [`Peer::Never`] or [`Peer::Only`].
+    pub peers: Peer,
 }
 
 #[derive(Default)]
@@ -242,7 +243,7 @@ enum Side {
 
 impl PolicyBuilder {
     /// Both ends refuse, because only its own machine knows the address of a pod before that runs.
-    fn refusals(&mut self, Separation { copy, originals }: &Separation) -> Vec<Refusal> {
+    fn refusals(&mut self, Separation { copy, originals, is_closed }: &Separation) -> Vec<Refusal> {
         let mut refusals = Vec::new();
         let own = Group::of_party(copy, None);
         for original in originals {
@@ -250,9 +251,22 @@ impl PolicyBuilder {
             let neighbours = Group::of_party(&Party::new(&original.namespace, None), Some(copy));
             for (from, to) in [(&own, &neighbours), (&members, &own)] {
                 self.groups.extend([from, to].map(|group| (group.id(), group.clone())));
-                refusals.push(Refusal { pods: from.clone(), direction: Direction::Egress, peers: to.id() });
-                refusals.push(Refusal { pods: to.clone(), direction: Direction::Ingress, peers: from.id() });
+                refusals.push(Refusal {
+                    pods: from.clone(),
+                    direction: Direction::Egress,
+                    peers: Peer::Never(to.id()),
+                });
+                refusals.push(Refusal {
+                    pods: to.clone(),
+                    direction: Direction::Ingress,
+                    peers: Peer::Never(from.id()),
+                });
             }
+        }
+        if *is_closed {
+            let neighbours = Group::of_party(&Party::new(&copy.namespace, None), None);
+            refusals.push(Refusal { pods: own, direction: Direction::Egress, peers: Peer::Only(neighbours.id()) });
+            self.groups.insert(neighbours.id(), neighbours);
         }
         refusals
     }

@@ -267,7 +267,7 @@ impl Policies {
             if is_here && pods.member(pod, &TextMap::default()).is_some() {
                 let allowed = if *direction == Direction::Ingress { &mut ingress } else { &mut egress };
                 let allowed = allowed.get_or_insert_with(|| [Allowance { peer: Peer::Anyone, port: None }].into());
-                allowed.insert(Allowance { peer: Peer::Never(peers.clone()), port: None });
+                allowed.insert(Allowance { peer: peers.clone(), port: None });
             }
         }
         (ingress.map(Arc::new), egress.map(Arc::new))

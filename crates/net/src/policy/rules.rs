@@ -42,6 +42,8 @@ pub struct Allowance {
 pub enum Peer {
     /// Refuses these pods, whatever else is allowed. It sorts first, and so does its rule.
     Never(GroupId),
+    /// Refuses all but these pods, DNS and the API, whatever else is allowed.
+    Only(GroupId),
     Anyone,
     /// From the first to the last address.
     Range(IpAddr, IpAddr),
@@ -109,6 +111,7 @@ impl fmt::Display for Allowance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.peer {
             Peer::Never(id) => write!(f, "!{}", id.text)?,
+            Peer::Only(id) => write!(f, "only:{}", id.text)?,
             Peer::Anyone => write!(f, "*")?,
             Peer::Range(first, last) => write!(f, "{first}-{last}")?,
             Peer::Group(id) => write!(f, "{}", id.text)?,

@@ -305,8 +305,8 @@ fn a_separation_refuses_at_both_ends_and_opens_nothing() {
     let mut policies = policies();
     policies.follow(cluster.head());
     let before = policies.rules().clone();
-    let separation =
-        Separation { copy: Party::new("other", None), originals: [Party::new("default", Some("db"))].into() };
+    let originals = [Party::new("default", Some("db"))].into();
+    let separation = Separation { copy: Party::new("other", None), originals, is_closed: true };
     cluster.put(POLICIES, "other", &separation.key().name, separation.object());
     policies.follow(cluster.head());
     expect![[r#"
@@ -314,7 +314,7 @@ fn a_separation_refuses_at_both_ends_and_opens_nothing() {
         10.244.0.3 from !other/{}&(other) *
         10.244.0.4 from !default/{}&(default/db)-(other) *
         10.244.0.2 to !other/{}&(other) *
-        10.244.0.4 to !default/{}&(default)-(other) *
+        10.244.0.4 to !default/{}&(default)-(other) only:other/{}&(other) *
         default/{}&(default)-(other) = 10.244.0.2 10.244.0.3
         default/{}&(default/db)-(other) = 10.244.0.2
         other/{}&(other) = 10.244.0.4

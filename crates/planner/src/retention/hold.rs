@@ -4,7 +4,7 @@
 //! writer can set is the time at which the storage has received a file.
 //!
 //! Guarantee: such a backup goes only if it has also expired among those that the storage had a week ago, whatever is
-//! written since. Within an hour of its own time it needs no such wait, unless the recorded rules have changed.
+//! written since. Only a series that is less than an hour old needs no such wait, if its rules have not changed.
 
 use std::collections::BTreeSet;
 
@@ -30,18 +30,18 @@ pub(super) fn apply(verdicts: &mut Verdicts, backups: &[Backup], instead: Option
     for backup in backups.iter().filter(|backup| guarded.contains(&*backup.series)) {
         let Some(reasons) = verdicts.get_mut(&backup.id).filter(|reasons| reasons.is_empty()) else { continue };
         let has_expired_long_ago = week_ago.get(&backup.id).is_some_and(Vec::is_empty);
-        let is_trial =
-            now.duration_since(backup.time) < TRIAL && (instead.is_some() || has_lasting_rules(backup, backups));
-        if !has_expired_long_ago && !is_trial {
+        if !has_expired_long_ago && !is_trial(backup, backups, instead, now) {
             reasons.push(Reason::Held);
         }
     }
 }
 
-fn has_lasting_rules(backup: &Backup, all: &[Backup]) -> bool {
-    let rules = |one: &Backup| one.policy.as_ref().map(|policy| policy.retention);
-    let mut later = all.iter().filter(|other| other.series == backup.series && other.time >= backup.time);
-    later.all(|other| rules(other) == rules(backup))
+fn is_trial(backup: &Backup, all: &[Backup], instead: Option<Retention>, now: Timestamp) -> bool {
+    let rules = |one: &Backup| instead.or(one.policy.as_ref().map(|policy| policy.retention));
+    let mut series = all.iter().filter(|other| other.series == backup.series);
+    series.all(|other| {
+        now.duration_since(other.time) < TRIAL && (other.time < backup.time || rules(other) == rules(backup))
+    })
 }
 
 #[cfg(test)]
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn nothing_that_an_intruder_writes_removes_a_backup_within_a_week() {
-        let now = at(99 * 24 + 3);
+        let now = at(99 * 24) + SignedDuration::from_mins(1);
         let flood = |rules| Vec::from_iter((80..=100).map(|day| backup(at(day * 24 + 1), now, rules)));
         for instead in [None, Some(RULES)] {
             for (forged, drill) in [
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_backup_goes_at_once_only_by_its_own_rules_or_those_of_the_administrator() {
+    fn a_backup_of_a_new_series_goes_at_once_only_by_its_own_rules_or_those_of_the_administrator() {
         let [first, second] = [0, 60].map(|seconds| Timestamp::from_second(seconds).unwrap());
         let one = Retention::default();
         for (rules, instead, left) in [(one, None, 1), (RULES, None, 2), (RULES, Some(one), 1)] {

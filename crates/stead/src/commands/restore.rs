@@ -91,7 +91,7 @@ pub fn run(mut asked: Restore, guard: Guard) -> Result<()> {
             && from.is_none()
             && !(asked.dry_run || asked.no_undo)
             && (!asked.yes || into_namespace.is_some()),
-        "these flags are for an application such as sts/db or ns/shop; name its kind, too"
+        "--before, --from, --dry-run, --no-undo and --yes are for an application such as sts/db or ns/shop; name its kind, too"
     );
     arguments::resolve(&mut asked.file, &asked.cluster.data_dir);
     from_place(&asked, None, guard)

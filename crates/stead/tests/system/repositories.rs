@@ -300,7 +300,7 @@ fn pruning_from_outside_follows_new_rules_only_after_a_week() {
     for keep in [9, 1] {
         cluster.stead(&format!("backup --keep {keep} --to {url}")).ok();
     }
-    prune("--dry-run").says("for 7 days after it has expired");
+    prune("--dry-run").says("held for 7 days");
     prune("--yes").says("removed 0 of 2");
     cluster.sh("touch -d '8 days ago' restic/snapshots/*").ok();
     prune("--yes").says("removed 1 of 2");

@@ -132,7 +132,6 @@ fn a_copy_writes_neither_to_the_files_nor_to_the_bucket_of_its_original() {
     pod["volumes"] = json!([{"name": "log", "hostPath": log}, {"name": "wal", "hostPath": archive}]);
     let main = &mut pod["containers"][0];
     main["volumeMounts"].as_array_mut().unwrap().push(json!({"name": "wal", "mountPath": "/wal"}));
-    main["envFrom"] = json!([{"secretRef": {"name": "bucket", "optional": true}}]);
     roll_out(cluster, &set);
     cluster.kubectl("exec db-0 -- sh -c 'echo original > /wal/1'").ok();
     reaches(cluster, "SetBackup", "b", json!({"statefulSet": "db"}), "Ready");
@@ -143,17 +142,43 @@ fn a_copy_writes_neither_to_the_files_nor_to_the_bucket_of_its_original() {
     cluster.sh("test -e log/.copy.default.copy/own -a ! -e log/own").ok();
     cluster.eventually("kubectl events --for setrestore/copy | grep 'volume wal .* read-only'");
 
-    cluster.kubectl("create secret generic bucket --from-literal WALG_S3_PREFIX=s3://wal/db").ok();
-    cluster.apply(&object("SetRestore", "second", json!({"backup": "b"})).to_string());
-    cluster.eventually("kubectl get setrestore second -o jsonpath='{.status.message}' | grep 'secrets/bucket has'");
-    cluster.kubectl("get sts second").fails();
-    cluster.stead("backup --volumes all.tar").ok();
-    let restore = "restore all.tar -n default --into-namespace other";
-    let refusal = cluster.stead(restore).fails();
-    assert!(refusal.contains("secrets/bucket has") && !refusal.contains("wal/db"), "{refusal}");
-    cluster.kubectl("get namespace other").fails();
-    cluster.stead(&format!("{restore} --yes")).ok();
-    cluster.kubectl("-n other get secret bucket").ok();
+    // The bucket is in a third namespace, and also has a port on the machine.
+    cluster.kubectl("create namespace storage").ok();
+    cluster.kubectl("-n storage run bucket --image box:1 --port 80 -- httpd -f -h /etc").ok();
+    cluster.kubectl("-n storage expose pod bucket --type NodePort").ok();
+    let node = cluster.value("node node-0", "{.status.addresses[0].address}");
+    let port = cluster.value("-n storage service bucket", "{.spec.ports[0].nodePort}");
+    let api_port = cluster.value("endpointslice kubernetes", "{.ports[0].port}");
+    let outside = ["bucket.storage 80".to_owned(), format!("{node} {port}"), format!("{node} {api_port}")];
+    let connect = |pod: &str, to: &str| format!("kubectl exec {pod} -- nc -w 3 {to} -e true");
+    let is_closed = |pod: &str| {
+        cluster.eventually(&connect(pod, "kubernetes.default 443"));
+        outside.iter().for_each(|to| drop(cluster.sh(&connect(pod, to)).fails()));
+    };
+    outside.iter().for_each(|to| cluster.eventually(&connect("db-0", to)));
+    is_closed("copy-0");
+    cluster.kubectl("annotate networkpolicy copy-apart stead.local/apart-closed-").ok();
+    outside.iter().for_each(|to| cluster.eventually(&connect("copy-0", to)));
+
+    // A cluster that may only read a repository restores copies, whatever their names.
+    set["spec"]["template"]["spec"]["volumes"] =
+        json!([{"name": "log", "emptyDir": {}}, {"name": "wal", "emptyDir": {}}]);
+    roll_out(cluster, &set);
+    cluster.sh("echo RESTIC_PASSWORD=x > key && stead repository add disk local:$PWD/restic --credentials key --data-dir data").ok();
+    cluster.stead("backup sts/db --to disk").ok();
+    cluster.stead("restore disk -n default --into-namespace other 2>&1").says("apart-closed-");
+    is_closed("-n other db-0");
+    cluster.kubectl(r#"patch backuprepository disk --type merge -p '{"spec": {"access": "ReadOnly"}}'"#).ok();
+    let lose = || {
+        cluster.sh("kubectl delete sts db --cascade foreground && kubectl delete pvc/data-db-0 networkpolicy/db-apart --ignore-not-found")
+    };
+    lose().ok();
+    cluster.stead("restore sts/db --from disk --yes 2>&1").says("apart-closed-");
+    is_closed("db-0");
+    lose().ok();
+    let backup = cluster.sh("stead backup --list --data-dir data | awk '$2 ~ /^db/ {print $2}'").ok();
+    reaches(cluster, "SetRestore", "db", json!({"backup": backup.trim(), "repository": "disk"}), "Ready");
+    is_closed("db-0");
 }
 
 #[test]

@@ -34,6 +34,8 @@ pub struct Base {
     pub layout: Layout,
     pub pod_range: IpNet,
     pub service_range: IpNet,
+    /// The addresses of those two Services, which have only IPv4.
+    pub dns_and_api: Vec<IpAddr>,
     balancer_range: Option<IpNet>,
     pub nodes: Vec<Node>,
     link_prefix: String,
@@ -63,6 +65,7 @@ impl Base {
             layout: IPV6,
             pod_range: ranges.pods.into(),
             service_range: ranges.services.into(),
+            dns_and_api: Vec::new(),
             balancer_range: None,
             nodes: nodes.collect(),
             ..Base::new(config)
@@ -77,6 +80,7 @@ impl Base {
             layout: IPV4,
             pod_range: config.pod_range.into(),
             service_range: config.service_range.into(),
+            dns_and_api: config.service_range.nth(1).into_iter().chain([config.dns_ip]).map(IpAddr::V4).collect(),
             balancer_range: config.balancer_range.map(Into::into),
             nodes: config
                 .nodes

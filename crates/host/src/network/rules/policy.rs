@@ -11,12 +11,12 @@ use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet, ordset};
 
 use nlink::netlink::nftables::{
-    CmpOp, CtState, Expr, LookupExpr, PayloadBase, Register, Rule, Set, SetElement, SetKeyType, Verdict,
+    CmpOp, CtDirection, CtState, Expr, LookupExpr, PayloadBase, Register, Rule, Set, SetElement, SetKeyType, Verdict,
 };
 use stead_net::policy::{Allowance, Allowed, Direction, GroupId, Member, Peer, PolicyRules, PortRange};
 
 use super::base::{Base, address_and_port, load, to_itself, with};
-use super::family::{EitherFamily, address_element};
+use super::family::{EitherFamily, address_element, octets};
 use super::table::{Step, chain_name};
 
 /// The chain that packets pass which are forwarded or meant for this machine.
@@ -210,7 +210,7 @@ fn element(member: &Member) -> SetElement {
     }
 }
 
-/// Lets a packet go on, to the chain of the other pod, or refuses it for [`Peer::Never`].
+/// Lets a packet go on, to the chain of the other pod, or refuses it for [`Peer::Never`] and [`Peer::Only`].
 fn admit(base: &Base, rule: Rule, direction: Direction, allowance: &Allowance, sets: &BTreeMap<GroupId, u64>) -> Rule {
     let field = match direction {
         Direction::Ingress => base.layout.source,
@@ -218,6 +218,9 @@ fn admit(base: &Base, rule: Rule, direction: Direction, allowance: &Allowance, s
     };
     let rule = match &allowance.peer {
         Peer::Never(id) => return (base.layout.prohibit)(rule.match_in_set(field, &set(sets[id]))),
+        Peer::Only(id) => {
+            return (base.layout.prohibit)(with(rule.match_not_in_set(field, &set(sets[id])), not_to_dns_or_api(base)));
+        }
         Peer::Anyone => rule,
         Peer::Range(first, last) => rule.between(field, *first, *last),
         Peer::Group(id) if id.of_ports => {
@@ -239,6 +242,16 @@ fn admit(base: &Base, rule: Rule, direction: Direction, allowance: &Allowance, s
         }
     };
     rule.then(Verdict::Return)
+}
+
+/// It looks at the address that the pod has asked for, because the API's own addresses also have other services.
+fn not_to_dns_or_api(base: &Base) -> Vec<Expr> {
+    let key = base.layout.original_destination;
+    let mut all = vec![Expr::CtDirectional { dreg: Register::R0, key, direction: CtDirection::Original }];
+    for address in &base.dns_and_api {
+        all.push(Expr::Cmp { sreg: Register::R0, op: CmpOp::Neq, data: octets(*address) });
+    }
+    all
 }
 
 #[cfg(test)]

@@ -172,7 +172,10 @@ impl<'a> Assembly<'a> {
         let loaded = &self.contents.manifest.loaded_images;
         let images = Vec::from_iter(stead_planner::application::loaded_images(pods, &|image| loaded.contains(image)));
         if !images.is_empty() && self.catalog.query.own.as_ref().is_none_or(|own| own.id != self.catalog.cluster.id) {
-            remarks.push(format!("no registry and no backup has {}: use `stead image load`", images.join(", ")));
+            remarks.push(format!(
+                "no registry and no backup has {}: use `stead image load` where a machine lacks it",
+                images.join(", ")
+            ));
         }
         remarks
     }

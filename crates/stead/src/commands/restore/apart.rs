@@ -1,20 +1,23 @@
-//! `--into-namespace`: keeps the copy's pods apart from those of the original.
+//! Keeps the pods of a copy apart from its original: after `--into-namespace`, and in a cluster that only reads the
+//! original's repository.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
 use stead_api::Key;
 use stead_backup_format::archive::Contents;
+use stead_backup_restic::Mode;
 use stead_client::Client;
-use stead_control::names::{NETWORK_POLICY, POD, STATEFUL_SET};
+use stead_control::names::{CLAIM, NETWORK_POLICY, POD, STATEFUL_SET};
 use stead_json::{Value, json};
 use stead_kinds::networkpolicy::separation::{Party, Separation};
-use stead_planner::buckets;
 use stead_planner::selection::Objects;
 
 use super::MANAGER;
+use crate::commands::backup::repository;
+use crate::commands::catalog::assembly::Assembly;
 use crate::complain;
-use crate::terminal::confirm::{Consent, warn_of};
+use crate::terminal::confirm::Consent;
 
 pub fn is_separation(kind: &str, object: &Value) -> bool {
     kind == NETWORK_POLICY && Separation::of_value("", object).is_some()
@@ -32,26 +35,6 @@ pub fn confirm(client: Client, original: &str, namespace: &str, consent: Consent
         );
     }
     ensure!(consent.or_given_by_script().ask("Make this copy all the same?")?, "nothing was changed");
-    Ok(())
-}
-
-/// Unlike the warning above, this needs an answer from scripts too.
-pub fn confirm_buckets(chosen: &Objects, original: &str, consent: Consent) -> Result<()> {
-    let mut found = Vec::new();
-    for (key, object) in chosen {
-        if let Some(mark) = buckets::setting_in(object) {
-            found.push(format!("{}/{} has {mark:?}", key.kind, key.name));
-        }
-    }
-    if found.is_empty() {
-        return Ok(());
-    }
-    warn_of("The copy would get the settings of a bucket, and could overwrite the original's archive there:", &found);
-    ensure!(
-        consent.ask("Give them to the copy?")?,
-        "nothing was changed; `{}` makes a copy that cannot reach the bucket, and --yes agrees to this one",
-        Party::new(original, None).sandbox_command()
-    );
     Ok(())
 }
 
@@ -87,13 +70,50 @@ pub fn separate(client: Client, backup: &Contents, chosen: &Objects, namespace: 
     if has_others(client, original, namespace)? {
         for key in chosen.keys().filter(|key| key.kind == STATEFUL_SET) {
             if client.object(key)?.is_none() {
-                wanted.push(Separation { copy: Party::new(namespace, Some(&key.name)), originals: originals.clone() });
+                wanted.push(Separation {
+                    copy: Party::new(namespace, Some(&key.name)),
+                    originals: originals.clone(),
+                    is_closed: true,
+                });
             }
         }
     } else {
-        wanted.push(Separation { copy: Party::new(namespace, None), originals });
+        wanted.push(Separation { copy: Party::new(namespace, None), originals, is_closed: true });
     }
     wanted.into_iter().try_for_each(|one| create(client, one)).context("keep the copy apart from the original")
+}
+
+/// Whether data comes from a repository that this cluster may only read, and so from another cluster.
+pub fn is_from_other_cluster(client: Client, assembly: &Assembly) -> bool {
+    let entries = assembly.origins.values().copied().chain(assembly.base);
+    let urls = BTreeSet::from_iter(entries.filter_map(|entry| Some(&entry.repository()?.url)));
+    // With --credentials, the entries do not have the cluster's mode.
+    let own = if urls.is_empty() { Vec::new() } else { repository::of_cluster(client.data_dir).unwrap_or_default() };
+    own.iter().any(|access| access.mode == Mode::ReadOnly && urls.contains(&access.url))
+}
+
+/// Closes the applications of another cluster that are new here. Those that exist have settings of their own.
+pub fn close(client: Client, chosen: &Objects, namespace: &str) -> Result<()> {
+    let mut new = Vec::new();
+    for key in chosen.keys().filter(|key| [CLAIM, STATEFUL_SET].contains(&key.kind)) {
+        if client.object(key)?.is_none() {
+            new.push(key);
+        }
+    }
+    let is_empty = client.objects_in(POD, namespace)?.is_empty() && client.objects_in(CLAIM, namespace)?.is_empty();
+    let mut copies = Vec::from_iter((is_empty && !new.is_empty()).then(|| Party::new(namespace, None)));
+    if !is_empty && !new.is_empty() {
+        complain!(
+            "stead: namespace {namespace} is in use, so only new StatefulSets are kept from the original's bucket"
+        );
+        copies.extend(
+            new.iter().filter(|key| key.kind == STATEFUL_SET).map(|set| Party::new(namespace, Some(&set.name))),
+        );
+    }
+    for copy in copies {
+        create(client, Separation { copy, originals: BTreeSet::new(), is_closed: true })?;
+    }
+    Ok(())
 }
 
 fn create(client: Client, mut separation: Separation) -> Result<()> {
@@ -105,5 +125,8 @@ fn create(client: Client, mut separation: Separation) -> Result<()> {
         client.patch_object(&key, &json!({"metadata": separation.object()["metadata"]}))?;
     }
     complain!("{}/{} keeps the copy apart from the original until you delete it", key.kind, key.name);
+    if separation.is_closed {
+        complain!("stead: {}", separation.closure_notice());
+    }
     Ok(())
 }

@@ -277,11 +277,12 @@ impl<'a> Work<'a> {
     fn perform(&self, client: Client, directories: &mut Directories) -> Result<()> {
         let Assembly { catalog, contents, .. } = &self.assembly;
         let namespace = &catalog.query.target.namespace;
-        let part = Part::of(
+        let mut part = Part::of(
             client,
             contents,
             self.missing.iter().map(|key| (key.clone(), contents.objects[key].clone())).collect(),
         )?;
+        part.is_of_other_cluster = super::apart::is_from_other_cluster(client, &self.assembly);
         directories.fetch(&self.assembly, &contents.manifest, &part.needed_directories(contents)?)?;
         directories.delete_leftovers()?;
         self.adopt_retained(client, namespace)?;

@@ -53,13 +53,8 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
     }
     let renamed = |backup: &Contents| renaming::renamed(backup, original, namespace);
     let select = |backup: &Contents| Part::select(client, backup, namespace, &labels);
-    let prepare = |backup: &Contents| {
-        let part = select(backup)?;
-        if namespace != original {
-            apart::confirm_buckets(&part.objects, original, Consent::of(asked.yes))?;
-        }
-        part.needed_directories(backup)
-    };
+    let needed = |backup: &Contents| select(backup)?.needed_directories(backup);
+    let mut is_of_other_cluster = false;
     let (backup, statics) = match repository::url_in(&asked.file) {
         Some(url) => {
             let catalog =
@@ -69,32 +64,29 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
             }
             let assembly = catalog.assemble();
             assembly.announce();
+            is_of_other_cluster = apart::is_from_other_cluster(client, &assembly);
             let contents = renamed(&assembly.contents);
-            directories.fetch(&assembly, &contents.manifest, &prepare(&contents)?)?;
+            directories.fetch(&assembly, &contents.manifest, &needed(&contents)?)?;
             (contents, None)
         }
         None => {
             let mut archive = Archive::open(&asked.file, Some(original), None)?;
             let needed =
-                (archive.contents.object_count > 0).then(|| prepare(&renamed(&archive.contents))).transpose()?;
+                (archive.contents.object_count > 0).then(|| needed(&renamed(&archive.contents))).transpose()?;
             let mut statics = StaticVolumes::of(&archive.contents.manifest, crate::terminal::out::complaint);
             archive.read_volumes(|member| match manifest::node_of(member) {
                 _ if needed.as_ref().is_some_and(|needed| !needed.contains(name_of(member))) => Ok(None),
                 None if namespace == original => statics.place(member),
                 _ => directories.place(member).map(Some),
             })?;
-            let contents = renamed(&archive.contents);
-            if needed.is_none() {
-                prepare(&contents)?;
-            }
-            (contents, Some(statics))
+            (renamed(&archive.contents), Some(statics))
         }
     };
     // Each restore deletes the volumes that another has not finished.
     let turn = File::open(client.data_dir.join(stead_client::RUN))?;
     turn.lock()?;
     // Reading may have taken hours.
-    let part = select(&backup)?;
+    let part = Part { is_of_other_cluster, ..select(&backup)? };
     directories.delete_leftovers()?;
     statics.map_or(Ok(()), StaticVolumes::finish)?;
     part.create(&backup, &directories, namespace).inspect_err(|_| drop(directories.delete_leftovers()))?;
@@ -111,6 +103,8 @@ pub struct Part<'a> {
     objects: Objects,
     derived: Vec<Key>,
     sources: BTreeMap<Key, Result<Source>>,
+    /// Whether its original goes on running elsewhere.
+    pub is_of_other_cluster: bool,
 }
 
 impl<'a> Part<'a> {
@@ -176,7 +170,7 @@ impl<'a> Part<'a> {
             "the backup was made without --volumes: these claims would start empty: {}",
             lacking.join(", ")
         );
-        Ok(Part { client, objects, derived: Vec::new(), sources })
+        Ok(Part { client, objects, derived: Vec::new(), sources, is_of_other_cluster: false })
     }
 
     pub fn needed_directories(&self, backup: &Contents) -> Result<BTreeSet<String>> {
@@ -210,6 +204,9 @@ impl<'a> Part<'a> {
             apart::separate(self.client, backup, &self.objects, namespace)?;
         } else {
             lacking += self.for_each(apart::is_separation, create);
+            if self.is_of_other_cluster {
+                apart::close(self.client, &self.objects, namespace)?;
+            }
         }
         // An operator would generate another password for the old data.
         ensure!(

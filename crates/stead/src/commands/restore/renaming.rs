@@ -129,7 +129,7 @@ pub fn reason_to_leave_out(kind: &str, object: &Value) -> Option<&'static str> {
     } else if pods().any(|pod| pod["hostNetwork"] == true) {
         Some("its pods could take the original's ports on their machines")
     } else if pods().any(|pod| written_shared_volume(pod).is_some()) {
-        Some("its pods could write to the original's files, in a volume without a claim")
+        Some("its pods could write to the original's files, in a hostPath or nfs volume; apply it with another path")
     } else {
         None
     }

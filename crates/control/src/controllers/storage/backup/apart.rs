@@ -1,8 +1,7 @@
 //! Keeps the set of a SetRestore apart from its original, whose members' names and addresses are on its volumes.
 //!
 //! A copy gets a [`Separation`], and beside its original a ServiceAccount without roles. Both stay as long as the set
-//! or one of its restored claims. It cannot write to the original's shared volumes, and is refused if it would get the
-//! settings of a bucket. A drill has its own confinement.
+//! or one of its restored claims. It cannot write to the original's shared volumes. A drill has its own confinement.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,24 +11,23 @@ use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::networkpolicy::separation::{Party, Separation};
 use stead_kinds::pod::confinement::{Substitute, protect_shared_volumes};
-use stead_kinds::statefulset::overrides;
-use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
+use stead_kinds::stead::repository::{Mode, RepositorySpec};
+use stead_kinds::stead::set_backup::SetBackup;
 use stead_kinds::stead::set_restore::RestoreSpec;
-use stead_planner::buckets;
 
-use super::configuration;
-use super::restore::{RESTORED_BY, configuration_namespace, is_made_by};
+use super::restore::{RESTORED_BY, is_made_by};
 use crate::facts::backup::is_in_drill;
-use crate::facts::names::{CLAIM, NETWORK_POLICY, SERVICE_ACCOUNT};
+use crate::facts::names::{CLAIM, NETWORK_POLICY, REPOSITORY, SERVICE_ACCOUNT};
 use crate::plan::{Note, Plan, View};
 
 /// What a backup of a copy keeps, because its data is as dangerous to the original as the copy's.
 pub fn record(view: &View, namespace: &str, set: &str) -> Option<Value> {
     let all = view.list(NETWORK_POLICY, namespace).filter_map(|policy| Separation::of(policy));
-    let own = all.filter(|one| one.copy.set.as_ref().is_none_or(|copy| copy == set));
-    let originals = BTreeSet::from_iter(own.flat_map(|one| one.originals));
-    (!set.is_empty() && !originals.is_empty())
-        .then(|| Separation { copy: Party::new(namespace, Some(set)), originals }.object())
+    let own = Vec::from_iter(all.filter(|one| one.copy.set.as_ref().is_none_or(|copy| copy == set)));
+    let is_closed = own.iter().any(|one| one.is_closed);
+    let originals = BTreeSet::from_iter(own.into_iter().flat_map(|one| one.originals));
+    (!set.is_empty() && (is_closed || !originals.is_empty()))
+        .then(|| Separation { copy: Party::new(namespace, Some(set)), originals, is_closed }.object())
 }
 
 /// Creates what has to exist before the set with this spec.
@@ -47,19 +45,15 @@ pub fn prepare(
     let namespace = &*restore.key.namespace;
     let copy = Party::new(namespace, Some(&restore.key.name));
     let source = Party::new(asked.from_namespace.as_deref().unwrap_or(namespace), Some(&backup.spec.stateful_set));
-    let mut originals = backup.status.separation(namespace).map(|earlier| earlier.originals).unwrap_or_default();
+    let earlier = backup.status.separation(namespace);
+    let is_closed =
+        source != copy || is_from_other_cluster(view, asked) || earlier.as_ref().is_some_and(|one| one.is_closed);
+    let mut originals = earlier.map(|earlier| earlier.originals).unwrap_or_default();
     if source != copy {
         let pod = &mut spec["template"]["spec"];
         if pod["hostNetwork"] == true {
             return Err(format!(
                 "pods with hostNetwork cannot be kept apart from the original: run `{}`, or set spec.reachOriginal",
-                source.sandbox_command()
-            ));
-        }
-        if let Some(found) = bucket_setting(view, restore, asked, &backup.status) {
-            return Err(format!(
-                "the copy could overwrite the original's archive in a bucket, because {found}: run `{}`, or set \
-                 spec.reachOriginal",
                 source.sandbox_command()
             ));
         }
@@ -72,16 +66,20 @@ pub fn prepare(
         }
         originals.insert(source);
     }
-    if originals.is_empty() {
+    if originals.is_empty() && !is_closed {
         return Ok(());
     }
-    create(view, restore, NETWORK_POLICY, Separation { copy, originals }.object(), plan)
+    let separation = Separation { copy, originals, is_closed };
+    if is_closed {
+        plan.note(Note::normal(&restore.key, "Closed", separation.closure_notice()));
+    }
+    create(view, restore, NETWORK_POLICY, separation.object(), plan)
 }
 
 fn describe(substitute: &Substitute) -> String {
     match substitute {
         Substitute::OwnDirectory { volume, path } => format!(
-            "volume {volume} has the original's files, so the copy gets the directory {path} instead; \
+            "volume {volume} has the original's files, so the copy gets the new directory {path} instead, which belongs to root; \
              spec.reachOriginal would share them"
         ),
         Substitute::ReadOnly { volume } => format!(
@@ -91,20 +89,10 @@ fn describe(substitute: &Substitute) -> String {
     }
 }
 
-/// Says which of the pods' objects has the settings of a bucket.
-fn bucket_setting(view: &View, restore: &Object, asked: &RestoreSpec, saved: &BackupStatus) -> Option<String> {
-    let template = &saved.set_spec()["template"];
-    for ordinal in saved.replicas() {
-        if let Some(mark) = buckets::setting_in(&overrides::applied(template, ordinal)) {
-            return Some(format!("the pod template has {mark:?}"));
-        }
-    }
-    for named in configuration::of_pods(view, restore, configuration_namespace(view, restore, asked), saved) {
-        if let Some(mark) = buckets::setting_in(&named.object.value()) {
-            return Some(format!("{}/{} has {mark:?}", named.object.key.kind, named.name));
-        }
-    }
-    None
+/// A cluster that may only read a repository is not the one whose applications it has.
+fn is_from_other_cluster(view: &View, asked: &RestoreSpec) -> bool {
+    let repository = asked.repository.as_ref().and_then(|name| view.get(REPOSITORY, "", name));
+    repository.is_some_and(|one| RepositorySpec::of(one).is_ok_and(|spec| spec.access == Mode::ReadOnly))
 }
 
 /// Gives the pods an account that pulls the same images as the original's, and returns it.
@@ -160,8 +148,12 @@ pub fn hand_over(view: &View, restore: &Object, set: &Object, claims: &[String],
 /// Why the pods of a copy may never be ready.
 pub fn hint(view: &View, restore: &Object) -> Option<String> {
     let separation = made_by(view, restore).into_iter().find_map(|one| Separation::of(one))?;
-    let command = separation.originals.first()?.sandbox_command();
+    let Some(original) = separation.originals.first() else {
+        return separation.is_closed.then(|| separation.closure_notice());
+    };
     Some(format!(
-        "a copy is kept from the original's peers and roles, and cannot write to its files; if it needs that, run `{command}`"
+        "a copy is kept from the original's peers, roles and files, and from the outside; if its pods fail for that \
+         reason, run `{}`",
+        original.sandbox_command()
     ))
 }

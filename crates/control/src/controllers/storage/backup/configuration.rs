@@ -123,25 +123,6 @@ pub(super) fn left_out(status: &BackupStatus) -> impl Iterator<Item = String> {
     status.configuration.iter().filter_map(|entry| Some(gap(kind_of(entry), &entry.name, entry.reason.as_ref()?)))
 }
 
-/// A Secret or a ConfigMap that restored pods get.
-pub(super) struct Named<'a> {
-    pub name: String,
-    /// The one that exists, or else the backup's copy.
-    pub object: &'a Object,
-}
-
-pub(super) fn of_pods<'a>(view: &View<'a>, restore: &Object, source: &str, saved: &BackupStatus) -> Vec<Named<'a>> {
-    let mut all = Vec::new();
-    for (kind, name) in references(saved) {
-        let entry = saved.configuration.iter().find(|entry| entry.resource == kind && entry.name == name);
-        let copy = entry.and_then(|entry| find_copy(view.snapshot, source, entry)).filter(|_| may_copy(restore, kind));
-        if let Some(object) = view.get(kind, &restore.key.namespace, &name).or(copy) {
-            all.push(Named { name, object });
-        }
-    }
-    all
-}
-
 /// Creates what the restore's namespace lacks from the copies in `source`. Returns what is not as in the backup.
 pub(super) fn restore(
     view: &View,

@@ -169,13 +169,9 @@ fn progress(
 
 /// Creates the missing Secrets and ConfigMaps, and returns what is left out.
 fn configure(view: &View, restore: &Object, asked: &RestoreSpec, saved: &BackupStatus, plan: &mut Plan) -> Vec<String> {
-    configuration::restore(view, restore, configuration_namespace(view, restore, asked), saved, plan)
-}
-
-/// The namespace with the backup's copies of Secrets and ConfigMaps.
-pub(super) fn configuration_namespace<'a>(view: &View<'a>, restore: &'a Object, asked: &RestoreSpec) -> &'a str {
     let own = &*restore.key.namespace;
-    if asked.repository.is_some() { own } else { home_of(view.snapshot, own) }
+    let source = if asked.repository.is_some() { own } else { home_of(view.snapshot, own) };
+    configuration::restore(view, restore, source, saved, plan)
 }
 
 /// Deletes what a restore has created for a set that will not come. Claims that pods use stay.
@@ -364,7 +360,8 @@ fn named_claims<'a>(
             None if view.get(CLAIM, &restore.key.namespace, &name).is_some() => {}
             None => {
                 return Err(format!(
-                    "the backup does not have claim {old}: create the claim {name}, or name {old} in sharedClaims"
+                    "the backup does not have claim {old}: create the claim {name}, or name {old} in sharedClaims \
+                     if the copy may change the original's files"
                 ));
             }
         }
@@ -386,7 +383,11 @@ fn is_missing(view: &View, restore: &Object, claim: &Restored) -> Result<bool, S
     let name = &claim.name;
     let key = Key::new(CLAIM, &restore.key.namespace, &claim.name);
     let mut volumes = view.index.scheduling.storage.volumes_for(&key).filter_map(|key| view.at(key));
-    let advice = if claim.volume.template.is_none() { "; delete it, or name the original in sharedClaims" } else { "" };
+    let advice = if claim.volume.template.is_none() {
+        "; delete it, or name the original in sharedClaims to share its files"
+    } else {
+        ""
+    };
     match view.at(&key) {
         Some(known) if is_made_by(known, restore) && !known.meta.is_deleting() => Ok(false),
         Some(_) => Err(format!("persistentvolumeclaim \"{name}\" already exists{advice}")),

@@ -118,8 +118,8 @@ fn a_copy_in_the_network_of_its_machine_waits_for_its_owner() {
     assert!(matches!(actions[..], [Action::Update { .. }]), "{actions:?}");
 }
 
-/// The pod of the set that a SetRestore under a new name creates, or the message with which it waits.
-fn copy_of(world: &mut World, pod: Value, spec: Value) -> Result<Value, String> {
+/// The pod of the set that a SetRestore under a new name creates.
+fn copy_of(world: &mut World, pod: Value, spec: Value) -> Value {
     let mut set = world.view().get(STATEFUL_SET, "default", "db").unwrap().value();
     set["spec"]["template"]["spec"] = pod;
     let status = json!({"phase": "Ready", "statefulSet": set, "ordinals": [0]});
@@ -128,8 +128,7 @@ fn copy_of(world: &mut World, pod: Value, spec: Value) -> Result<Value, String> 
     let guarded = finalizers::with(world.view().at(&key).unwrap(), "stead.local/unfinished-restore");
     world.put(SET_RESTORE, guarded);
     match (restore::CONTROLLER.reconcile)(&world.view(), &key).actions.pop().unwrap() {
-        Action::Create { kind: STATEFUL_SET, value, .. } => Ok(value["spec"]["template"]["spec"].clone()),
-        Action::UpdateStatus { value, .. } => Err(value["status"]["message"].to_string()),
+        Action::Create { kind: STATEFUL_SET, value, .. } => value["spec"]["template"]["spec"].clone(),
         other => panic!("{other:?}"),
     }
 }
@@ -143,25 +142,9 @@ fn a_copy_writes_to_the_files_of_its_original_only_if_its_author_says_so() {
     let protected = json!([{"name": "wal", "readOnly": true}, {"name": "log", "readOnly": true}, {"name": "tmp"}]);
     for (may_reach, expected) in [(false, &protected), (true, &mounts)] {
         let spec = json!({"backup": "b", "reachOriginal": may_reach});
-        let copy = copy_of(&mut World::of("sts db"), pod.clone(), spec).unwrap();
+        let copy = copy_of(&mut World::of("sts db"), pod.clone(), spec);
         for field in ["initContainers", "containers"] {
             assert_eq!(copy[field][0]["volumeMounts"], *expected);
         }
-    }
-}
-
-#[test]
-fn a_copy_gets_the_bucket_of_its_original_only_if_its_author_says_so() {
-    let mut world = World::of("sts db");
-    let metadata = json!({"name": "wal", "namespace": "default"});
-    world.put("secrets", json!({"kind": "Secret", "metadata": metadata, "data": {"AWS_ACCESS_KEY_ID": "eA=="}}));
-    for (container, place) in [
-        (json!({"name": "c", "envFrom": [{"secretRef": {"name": "wal"}}]}), "secrets/wal has"),
-        (json!({"name": "c", "args": ["--archive=s3://wal"]}), "the pod template has"),
-    ] {
-        let pod = json!({"containers": [container]});
-        let refusal = copy_of(&mut world, pod.clone(), json!({"backup": "b"})).unwrap_err();
-        assert!(refusal.contains(place) && refusal.contains("stead sandbox create"), "{refusal}");
-        copy_of(&mut world, pod, json!({"backup": "b", "reachOriginal": true})).unwrap();
     }
 }
