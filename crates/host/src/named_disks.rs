@@ -184,7 +184,10 @@ impl NamedDisk {
         let shown = directory.display();
         let why = match self.record_in(directory)? {
             Some(known) if !self.is_added(&known) => {
-                format!("{shown} has an earlier disk {name}, whose data may be old; mount the one that was added last")
+                return Err(Error::other(format!(
+                    "{shown} has an earlier disk {name} than the one that was added last, so its data may be old; \
+                     mount that one, or to use this one, run `stead disk remove {name}` and add it with `--volumes use`"
+                )));
             }
             Some(known) if known.was_copied_to(directory) => {
                 format!("{shown} has a copy of disk {name}, whose data may be old; mount the original")

@@ -86,6 +86,8 @@ pub struct Volume {
     pub is_missing: bool,
     /// Another node that has a directory of it.
     pub copy_on: Option<String>,
+    /// Another node with a later copy, which the controller gives to the claim.
+    pub moved_to: Option<String>,
     /// The backup that `stead_planner` has chosen for it.
     pub backup: Option<Saved>,
     /// The intact claims of its pod, which have to go back to that backup too.

@@ -240,6 +240,11 @@ impl<'a> Planner<'a> {
             return;
         }
         let Volume { name, claim, node, .. } = volume;
+        if let Some(other) = &volume.moved_to {
+            let remark =
+                format!("claim {claim} has moved to node {other} since the backup, and goes on with its data there");
+            return self.plan.remarks.push(remark);
+        }
         let (namespace, claim_name) = claim.split_once('/').unwrap_or_default();
         let obstacle = match (&volume.kind, &volume.copy_on, &volume.backup) {
             (VolumeKind::Replicated { peer: Some(peer), is_in_sync }, ..) if !self.is_gone(peer) => {

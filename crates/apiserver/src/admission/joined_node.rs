@@ -27,7 +27,7 @@ pub(super) fn restrict(ctx: &Context, request: &Request, pending: &PendingWrite)
         && ctx.store.snapshot().find("nodes", "", name).is_some_and(|node| has_joined(node))
     {
         let why = format!(
-            "the cluster has a node {name} already: choose another --node-name, or delete that node; if its disk is lost, run `stead recover --lost {name}` on a server"
+            "the cluster has a node {name} already: choose another --node-name, or delete that node; if this is that machine and it still has its volumes, run `kubectl delete node {name}` and join again, which loses nothing; if its volumes are lost, run `stead recover --lost {name}` on a server"
         );
         return Err(Status::new(403, "Forbidden", why));
     }

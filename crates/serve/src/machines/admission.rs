@@ -110,7 +110,7 @@ pub(crate) fn check_name_is_free(snapshot: &Snapshot, name: &str) -> Result<(), 
             409,
             "AlreadyExists",
             format!(
-                "the cluster has a node {name} already: choose another --node-name, or delete that node; if its disk is lost, run `stead recover --lost {name}` on a server"
+                "the cluster has a node {name} already: choose another --node-name, or delete that node; if this is that machine and it still has its volumes, run `kubectl delete node {name}` and join again, which loses nothing; if its volumes are lost, run `stead recover --lost {name}` on a server"
             ),
         ));
     }

@@ -170,7 +170,7 @@ fn a_copy_writes_neither_to_the_files_nor_to_the_bucket_of_its_original() {
     is_closed("-n other db-0");
     cluster.kubectl(r#"patch backuprepository disk --type merge -p '{"spec": {"access": "ReadOnly"}}'"#).ok();
     let lose = || {
-        cluster.sh("kubectl delete sts db --cascade foreground && kubectl delete pvc/data-db-0 networkpolicy/db-apart --ignore-not-found")
+        cluster.sh("kubectl delete sts db --cascade=foreground && kubectl delete pvc/data-db-0 networkpolicy/db-apart --ignore-not-found")
     };
     lose().ok();
     cluster.stead("restore sts/db --from disk --yes 2>&1").says("apart-closed-");

@@ -162,7 +162,7 @@ fn check_new(store: &Path, witness: &Path) -> Result<()> {
     let revision = read(witness).map_or_else(String::new, |claim| format!(" and reached revision {}", claim.revision));
     bail!(
         "{} is missing or empty, but the cluster was up before{revision}: without its store nobody knows its pods, and they would be \
-         ended. Put it back from a backup, or accept the loss by removing {}, and start again with an empty cluster",
+         ended. Run `stead recover` to put it back from a backup, or accept the loss by removing {}, and start again with an empty cluster",
         store.display(),
         traces.join(" and ")
     )

@@ -13,6 +13,7 @@ use stead_control::facts::volume::claim_of;
 use stead_control::facts::{cluster, list};
 use stead_control::names::{NAMESPACE, NODE, REPOSITORY, SECRET, STATEFUL_SET, VOLUME};
 use stead_json::Value;
+use stead_kinds::persistentvolume::identity::{DISMISSED, dismissed};
 use stead_kinds::persistentvolume::replicas::Replicas;
 use stead_kinds::persistentvolume::{SHARED_FROM, directory};
 use stead_planner::claims::{Claims, KINDS, claims_in};
@@ -124,6 +125,12 @@ impl Objects {
     }
 }
 
+fn is_dismissed(client: Client, copy: &copies::Data) -> Result<bool> {
+    let volume = client.object(&Key::new(VOLUME, "", &copy.directory))?.unwrap_or_default();
+    let tokens = dismissed(volume["metadata"]["annotations"][DISMISSED].as_str());
+    Ok(tokens.get(&copy.node) == Some(&copy.token))
+}
+
 /// Asks these machines of the running cluster for further directories of the volumes.
 pub fn find_copies(data_dir: &Path, nodes: &[&str], volumes: &mut [Volume]) -> Result<()> {
     let deadline = Instant::now() + REPORT_TIMEOUT;
@@ -131,6 +138,7 @@ pub fn find_copies(data_dir: &Path, nodes: &[&str], volumes: &mut [Volume]) -> R
     for data in listing.data {
         let Some(volume) = volumes.iter_mut().find(|volume| volume.name == data.directory) else { continue };
         match data.kind {
+            Kind::Newer if !is_dismissed(Client::new(data_dir), &data)? => volume.moved_to = Some(data.node),
             Kind::Stale | Kind::Diverged | Kind::Newer => volume.copy_on = Some(data.node),
             Kind::Claim if data.is_confirmed => volume.is_missing = false,
             Kind::Claim if volume.kind != VolumeKind::Static && listing.nodes.contains(&data.node) => {

@@ -25,6 +25,7 @@ use stead_store::Event;
 
 use super::directory;
 use super::users::{self, ready_node};
+use crate::controllers::cluster::garbage::pods::is_out_of_service;
 use crate::facts::names::{LEASE, NAMESPACE, NODE, NODE_LEASES, VOLUME, VOLUME_MOVE};
 use crate::facts::state::is_node_ready;
 use crate::index::links::Link;
@@ -97,7 +98,8 @@ fn woken_by_lease(view: &View, event: &Event) -> Vec<Key> {
 
 fn woken_by_node(view: &View, event: &Event) -> Vec<Key> {
     let node = &event.object;
-    let is_same = |old: &Object| moves::transfers(old) && is_node_ready(&old.view()) == is_node_ready(&node.view());
+    let state = |node: &Object| (is_node_ready(&node.view()), is_out_of_service(&node.view()));
+    let is_same = |old: &Object| moves::transfers(old) && state(old) == state(node);
     if moves::transfers(node) && (event.deleted || !event.old.as_deref().is_some_and(is_same)) {
         unsettled_keys(view)
     } else {
@@ -193,8 +195,7 @@ fn decide<'a>(view: &View<'a>, volume: &Object) -> Decision<'a> {
     }
     let rivals = rivals(view, volume);
     if !is_current {
-        let will_answer = directory::node_of(view, volume).is_some_and(|home| is_node_ready(&home.view()));
-        return if will_answer { Decision::Nothing } else { follow_newest(&rivals, own, false) };
+        return decide_without_report(view, volume, &rivals, own);
     }
     if own.is_closed() && identity::newest(volume, epoch(view.snapshot)) == Some(&own.token) {
         return Decision::Nothing;
@@ -228,6 +229,25 @@ fn decide<'a>(view: &View<'a>, volume: &Object) -> Decision<'a> {
              `stead volume adopt {} --node {}` goes on without it",
             volume.key.name, record.node
         )),
+    }
+}
+
+/// The volume's node has not reported. An administrator may have gone back to its copy since the objects were saved, so
+/// another copy is taken only once that node is given up.
+fn decide_without_report<'a>(view: &View<'a>, volume: &Object, rivals: &[Rival<'a>], own: &Identity) -> Decision<'a> {
+    let home = directory::node_of(view, volume);
+    if home.is_some_and(|home| is_node_ready(&home.view())) {
+        return Decision::Nothing;
+    }
+    match (follow_newest(rivals, own, false), home) {
+        (Decision::Follow(node, _), Some(home)) if !is_out_of_service(&home.view()) => Decision::Notice(format!(
+            "node {other} has a later copy than the cluster knows of, but node {home} has not reported its own; start \
+             {home}, or `stead volume adopt {name} --node {other}` goes on without it",
+            other = node.key.name,
+            home = home.key.name,
+            name = volume.key.name
+        )),
+        (decision, _) => decision,
     }
 }
 
@@ -300,11 +320,21 @@ fn annotate(object: &mut Value, name: &str, text: Option<String>) {
     put(&mut object["metadata"]["annotations"], name, text.map(|text| json!(text)));
 }
 
+/// A node has set its dismissed copy aside. That may have been an old image, whose real disk has the same token.
+fn forget_spent_dismissal(view: &View, volume: &Object, value: &mut Value) {
+    let Some(record) = Record::of(volume).filter(|record| record.identity.state == State::Gone) else { return };
+    let mut dismissed = identity::dismissed(volume.meta.annotation(DISMISSED));
+    if dismissed.remove(&record.node).is_some() && is_current(view, volume, &record) {
+        annotate(value, DISMISSED, (!dismissed.is_empty()).then(|| json!(dismissed).to_string()));
+    }
+}
+
 fn carry_out(view: &View, volume: &Object, decision: Decision) -> Plan {
     let mut plan = Plan::none();
     let about = claim_of_volume(view, volume).map_or(&volume.key, |claim| &claim.key);
     let mut value = volume.value();
     annotate(&mut value, NOTICE, None);
+    forget_spent_dismissal(view, volume, &mut value);
     match decision {
         Decision::Nothing => {}
         Decision::Notice(text) => {

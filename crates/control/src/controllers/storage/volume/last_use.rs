@@ -8,12 +8,11 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use stead_api::{Key, Object};
 use stead_json::json;
-use stead_kinds::machine::epoch;
 use stead_kinds::persistentvolume::disks::{Share, disk_of};
-use stead_kinds::persistentvolume::identity::{HELD, RECORD, Record, Report, State};
+use stead_kinds::persistentvolume::identity::{RECORD, Record, State};
 use stead_store::Event;
 
-use crate::facts::names::{LEASE, NAMESPACE, NODE, NODE_LEASES, VOLUME};
+use crate::facts::names::{LEASE, NODE, NODE_LEASES, VOLUME};
 use crate::plan::group::Group;
 use crate::plan::{Controller, Plan, Settles, View, Watch};
 
@@ -21,7 +20,7 @@ pub const CONTROLLER: Controller = Controller {
     name: "volume-last-use-controller",
     settles: Settles::Never,
     watches: &[Watch { kind: VOLUME, keys: if_on_disk }],
-    group_watches: &[Watch { kind: NODE, keys: if_lost }, Watch { kind: NAMESPACE, keys: if_of_leases }],
+    group_watches: &[Watch { kind: NODE, keys: if_lost }],
     reconcile,
 };
 
@@ -34,20 +33,10 @@ fn if_lost(view: &View, event: &Event) -> Vec<Group> {
     Vec::from_iter((is_lost && view.index.scheduling.storage.has_named_disks()).then_some(Group::All(VOLUME)))
 }
 
-fn if_of_leases(view: &View, event: &Event) -> Vec<Group> {
-    let is_due = &*event.key().name == NODE_LEASES && view.index.scheduling.storage.has_named_disks();
-    Vec::from_iter(is_due.then_some(Group::All(VOLUME)))
-}
-
 fn is_silent(node: &Object) -> bool {
     let node = node.view::<Node>();
     let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
     conditions.into_iter().flatten().any(|one| one.type_ == "Ready" && one.status == "Unknown")
-}
-
-/// Whether the Lease has come from a backup, and its node has not been heard since.
-fn is_restored(view: &View, lease: &Object) -> bool {
-    Report::of(lease, HELD).and_then(|report| report.epoch).is_some_and(|own| own != epoch(view.snapshot))
 }
 
 /// It is by the same clock as the stamps.
@@ -60,12 +49,10 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let Some(volume) = view.at(key) else { return plan };
     let Some(Share { node, .. }) = Share::of(volume) else { return plan };
     let Some(mut record) = Record::of(volume).filter(|record| record.in_use_until.is_none()) else { return plan };
-    let lease = view.get(LEASE, NODE_LEASES, &node);
-    let has_ended = record.identity.state == State::Gone
-        || view.get(NODE, "", &node).is_none_or(|node| is_silent(node))
-        || lease.is_some_and(|lease| is_restored(view, lease));
-    if has_ended {
-        record.in_use_until = Some(lease.and_then(|lease| last_renewal(lease)).unwrap_or(view.now));
+    if record.identity.state == State::Gone || view.get(NODE, "", &node).is_none_or(|node| is_silent(node)) {
+        let heard = view.get(LEASE, NODE_LEASES, &node).and_then(|lease| last_renewal(lease));
+        // The machine may have run on while no server was there to hear it.
+        record.in_use_until = Some(heard.map_or(view.now, |heard| heard.max(view.started)));
         let mut value = volume.value();
         value["metadata"]["annotations"][RECORD] = json!(record.text());
         plan.update(VOLUME, value);
@@ -75,7 +62,6 @@ fn reconcile(view: &View, key: &Key) -> Plan {
 
 #[cfg(test)]
 mod tests {
-    use stead_kinds::machine::LAST_ROLL_CALL;
     use stead_kinds::persistentvolume::directory::volume_of_existing;
     use stead_kinds::persistentvolume::identity::Identity;
 
@@ -87,22 +73,23 @@ mod tests {
     const RENEWAL: &str = "2020-01-01T00:00:00Z";
 
     #[test]
-    fn the_last_renewal_is_recorded_once_when_the_use_ends() {
-        for (state, ready, epoch, has_ended) in [
-            (State::Open, Some("True"), "today", false),
-            (State::Open, Some("False"), "today", false),
-            (State::Open, Some("Unknown"), "today", true),
-            (State::Open, None, "today", true),
-            (State::Open, Some("True"), "yesterday", true),
-            (State::Gone, Some("True"), "today", true),
+    fn the_latest_possible_use_is_recorded_once() {
+        let [before, renewal, after] =
+            ["2019-01-01T00:00:00Z", RENEWAL, "2021-01-01T00:00:00Z"].map(|time| time.parse().unwrap());
+        for (state, ready, started, expected) in [
+            (State::Open, Some("True"), before, None),
+            (State::Open, Some("False"), before, None),
+            (State::Open, Some("Unknown"), before, Some(renewal)),
+            (State::Open, Some("Unknown"), after, Some(after)),
+            (State::Open, None, before, Some(renewal)),
+            (State::Gone, Some("True"), before, Some(renewal)),
         ] {
-            let mut world = World::of(&format!("ns {NODE_LEASES} annotation={LAST_ROLL_CALL}:today"));
+            let mut world = World::of(&format!("ns {NODE_LEASES}"));
             if let Some(ready) = ready {
                 let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
                 world.put(NODE, json!({"metadata": {"name": "a"}, "status": status}));
             }
-            let report = Report { epoch: Some(epoch.into()), ..Report::default() };
-            let meta = json!({"name": "a", "namespace": NODE_LEASES, "annotations": {HELD: report.text()}});
+            let meta = json!({"name": "a", "namespace": NODE_LEASES});
             world.put(LEASE, json!({"metadata": meta, "spec": {"renewTime": RENEWAL}}));
             let mut volume =
                 volume_of_existing(format!("/{NAME}").as_ref(), "a", json!({"capacity": {"storage": "1Gi"}}));
@@ -111,12 +98,12 @@ mod tests {
             volume["metadata"]["annotations"][RECORD] = json!(record.text());
             world.put(VOLUME, volume);
             let key = Key::new(VOLUME, "", NAME);
-            for action in reconcile(&world.view(), &key).actions {
+            for action in reconcile(&View { started, ..world.view() }, &key).actions {
                 let Action::Update { value, .. } = action else { panic!("{action:?}") };
                 world.put(VOLUME, value);
             }
             let found = Record::of(world.view().at(&key).unwrap()).unwrap().in_use_until;
-            assert_eq!(found, has_ended.then(|| RENEWAL.parse().unwrap()), "{ready:?} {epoch}");
+            assert_eq!(found, expected, "{ready:?}");
             assert!(reconcile(&world.view(), &key).is_empty());
         }
     }

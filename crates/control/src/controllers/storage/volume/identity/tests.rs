@@ -69,6 +69,10 @@ fn the_object_follows_the_newest_copy() {
     report(&mut world, "a", "yesterday", None);
     assert_eq!(decision(&world), "nothing");
     put_node(&mut world, "a", "Unknown");
+    assert!(decision(&world).contains("start a, or `stead volume adopt v --node b`"));
+    let mut node = world.view().get(NODE, "", "a").unwrap().value();
+    node["spec"]["taints"] = json!([{"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"}]);
+    world.put(NODE, node);
     assert_eq!(decision(&world), "follow b");
 }
 
@@ -143,6 +147,17 @@ fn a_copy_is_named_until_that_very_one_is_dismissed() {
     assert!(!deletes_on_b(&world));
     report(&mut world, "b", "today", Some(second()));
     assert!(decision(&world).starts_with("node b has another copy"));
+}
+
+#[test]
+fn a_dismissal_ends_when_its_copy_is_set_aside() {
+    let mut world = cluster(first(State::Gone), None);
+    let mut volume = world.view().get(VOLUME, "", "v").unwrap().value();
+    annotate(&mut volume, DISMISSED, Some(json!({"a": "first", "b": "other"}).to_string()));
+    world.put(VOLUME, volume);
+    let actions = reconcile(&world.view(), &Key::new(VOLUME, "", "v")).actions;
+    let [crate::plan::Action::Update { value, .. }] = &actions[..] else { panic!("{actions:?}") };
+    assert_eq!(value["metadata"]["annotations"][DISMISSED], r#"{"b":"other"}"#);
 }
 
 #[test]
