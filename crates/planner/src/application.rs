@@ -16,6 +16,7 @@ use stead_kinds::names::{
     AUTOSCALER, CLAIM, CONFIG_MAP, DISRUPTION_BUDGET, EVENT, GROUP_SNAPSHOT, INGRESS, LEASE, NAMESPACE, NETWORK_POLICY,
     POD, REPOSITORY, SECRET, SERVICE, SERVICE_ACCOUNT, SET_BACKUP, SET_RESTORE, SNAPSHOT, VOLUME,
 };
+use stead_kinds::networkpolicy::separation::Separation;
 use stead_kinds::stead::set_backup::BackupSpec;
 use stead_store::Snapshot;
 
@@ -217,7 +218,10 @@ impl<'a> Links<'a> {
             SERVICE if spec["selector"].is_null() => self.selectors.iter().any(|one| one.matches(&labels_of(object))),
             SERVICE => self.selects(&json!({"matchLabels": spec["selector"]})),
             DISRUPTION_BUDGET => spec["selector"].is_object() && self.selects(&spec["selector"]),
-            NETWORK_POLICY => self.selects(&spec["podSelector"]),
+            NETWORK_POLICY => {
+                let keeps_all_apart = Separation::of_value("", object).is_some_and(|one| one.copy.set.is_none());
+                keeps_all_apart || self.selects(&spec["podSelector"])
+            }
             _ if coordination::has_state(key.kind, object) => {
                 self.selectors.iter().any(|one| one.matches(&labels_of(object)))
             }

@@ -120,6 +120,15 @@ fn a_copy_is_kept_apart_from_its_original() {
     fetch("copy-0", "db-1").fails();
 }
 
+const WEB: &str = "---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: web, namespace: other},
+ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
+---
+{apiVersion: apps/v1, kind: Deployment, metadata: {name: web, namespace: other}, spec: {selector: {matchLabels: {app: web}},
+ template: {metadata: {labels: {app: web}}, spec: {terminationGracePeriodSeconds: 0,
+  volumes: [{name: data, persistentVolumeClaim: {claimName: web}}],
+  containers: [{name: main, image: 'box:1', command: [sleep, '3600'], volumeMounts: [{name: data, mountPath: /data}]}]}}}}";
+
 #[test]
 fn a_copy_writes_neither_to_the_files_nor_to_the_bucket_of_its_original() {
     let cluster = &cluster("archive", 1);
@@ -168,12 +177,21 @@ fn a_copy_writes_neither_to_the_files_nor_to_the_bucket_of_its_original() {
     cluster.stead("backup sts/db --to disk").ok();
     cluster.stead("restore disk -n default --into-namespace other 2>&1").says("apart-closed-");
     is_closed("-n other db-0");
+    assert!(cluster.stead("restore disk -n default --into-namespace storage").fails().contains("--yes agrees"));
+    cluster.apply(WEB);
+    cluster.kubectl("-n other rollout status deployment/web").ok();
+    cluster.stead("backup --volumes all.tar").ok();
+    cluster.kubectl("-n other delete deployment/web pvc/web networkpolicy/apart-from-original").ok();
+    cluster.stead("restore deploy/web -n other --from all.tar --yes").ok();
+    is_closed("-n other deploy/web");
     cluster.kubectl(r#"patch backuprepository disk --type merge -p '{"spec": {"access": "ReadOnly"}}'"#).ok();
     let lose = || {
         cluster.sh("kubectl delete sts db --cascade=foreground && kubectl delete pvc/data-db-0 networkpolicy/db-apart --ignore-not-found")
     };
+    cluster.stead("restore sts/db --from disk --yes").says("cut the pods of default/db off");
+    is_closed("db-0");
     lose().ok();
-    cluster.stead("restore sts/db --from disk --yes 2>&1").says("apart-closed-");
+    cluster.stead("restore sts/db --from local:$PWD/restic/ --credentials key --yes 2>&1").says("apart-closed-");
     is_closed("db-0");
     lose().ok();
     let backup = cluster.sh("stead backup --list --data-dir data | awk '$2 ~ /^db/ {print $2}'").ok();

@@ -3,17 +3,18 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
 use stead_backup_format::archive::Contents;
-use stead_backup_restic::Mode;
+use stead_backup_restic::{Access, Mode};
 use stead_client::Client;
-use stead_control::names::{CLAIM, NETWORK_POLICY, POD, STATEFUL_SET};
+use stead_control::names::{NETWORK_POLICY, POD, STATEFUL_SET};
 use stead_json::{Value, json};
 use stead_kinds::networkpolicy::separation::{Party, Separation};
 use stead_planner::selection::Objects;
+use stead_planner::target;
 
-use super::MANAGER;
+use super::{MANAGER, renaming};
 use crate::commands::backup::repository;
 use crate::commands::catalog::assembly::Assembly;
 use crate::complain;
@@ -27,14 +28,16 @@ pub fn is_separation(kind: &str, object: &Value) -> bool {
 pub fn confirm(client: Client, original: &str, namespace: &str, consent: Consent) -> Result<()> {
     let source = Party::new(original, None);
     complain!("stead: {}", source.warning());
-    if has_others(client, original, namespace)? {
+    let has_others = has_others(client, original, namespace)?;
+    if has_others {
         complain!(
-            "stead: namespace {namespace} has pods, so only the copy's StatefulSets are kept apart from the original; \
-             take a new namespace, or `{}`",
+            "stead: namespace {namespace} has pods, so only the copy's StatefulSets are kept from the original and its \
+             buckets, and no other workload; take a new namespace, or `{}`",
             source.sandbox_command()
         );
     }
-    ensure!(consent.or_given_by_script().ask("Make this copy all the same?")?, "nothing was changed");
+    let consent = if has_others { consent } else { consent.or_given_by_script() };
+    ensure!(consent.ask("Make this copy all the same?")?, "nothing was changed; --yes agrees");
     Ok(())
 }
 
@@ -83,40 +86,34 @@ pub fn separate(client: Client, backup: &Contents, chosen: &Objects, namespace: 
     wanted.into_iter().try_for_each(|one| create(client, one)).context("keep the copy apart from the original")
 }
 
-/// Whether data comes from a repository that this cluster may only read, and so from another cluster.
-pub fn is_from_other_cluster(client: Client, assembly: &Assembly) -> bool {
+/// What keeps data of a repository that this cluster may only read from its original, which runs in another cluster.
+/// Data has settings too, so this also applies to an application that exists.
+pub fn closure(client: Client, assembly: &Assembly, chosen: &Objects) -> Result<Option<Separation>> {
     let entries = assembly.origins.values().copied().chain(assembly.base);
-    let urls = BTreeSet::from_iter(entries.filter_map(|entry| Some(&entry.repository()?.url)));
-    // With --credentials, the entries do not have the cluster's mode.
-    let own = if urls.is_empty() { Vec::new() } else { repository::of_cluster(client.data_dir).unwrap_or_default() };
-    own.iter().any(|access| access.mode == Mode::ReadOnly && urls.contains(&access.url))
-}
-
-/// Closes the applications of another cluster that are new here. Those that exist have settings of their own.
-pub fn close(client: Client, chosen: &Objects, namespace: &str) -> Result<()> {
-    let mut new = Vec::new();
-    for key in chosen.keys().filter(|key| [CLAIM, STATEFUL_SET].contains(&key.kind)) {
-        if client.object(key)?.is_none() {
-            new.push(key);
-        }
+    let sources = Vec::from_iter(entries.filter_map(|entry| entry.repository()));
+    if sources.is_empty() {
+        return Ok(None);
     }
-    let is_empty = client.objects_in(POD, namespace)?.is_empty() && client.objects_in(CLAIM, namespace)?.is_empty();
-    let mut copies = Vec::from_iter((is_empty && !new.is_empty()).then(|| Party::new(namespace, None)));
-    if !is_empty && !new.is_empty() {
-        complain!(
-            "stead: namespace {namespace} is in use, so only new StatefulSets are kept from the original's bucket"
-        );
-        copies.extend(
-            new.iter().filter(|key| key.kind == STATEFUL_SET).map(|set| Party::new(namespace, Some(&set.name))),
+    // With --credentials, the sources have neither the cluster's mode nor its spelling of the URL.
+    let is_source = |own: &Access| sources.iter().any(|one| one.url == own.url || one.id.is_some() && one.id == own.id);
+    if !repository::of_cluster(client.data_dir)?.iter().any(|own| own.mode == Mode::ReadOnly && is_source(own)) {
+        return Ok(None);
+    }
+    let target = &assembly.catalog.query.target;
+    let copy = Party::new(&target.namespace, (target.kind == target::SET).then_some(&target.name));
+    if let Some((key, _)) = chosen.iter().find(|(_, object)| renaming::uses_host_network(object)) {
+        bail!(
+            "{}/{} uses hostNetwork, so nothing could keep it from the buckets of its original; nothing was changed; run \
+             `{}`, or restore the other applications one by one",
+            key.kind,
+            key.name,
+            copy.sandbox_command()
         );
     }
-    for copy in copies {
-        create(client, Separation { copy, originals: BTreeSet::new(), is_closed: true })?;
-    }
-    Ok(())
+    Ok(Some(Separation { copy, originals: BTreeSet::new(), is_closed: true }))
 }
 
-fn create(client: Client, mut separation: Separation) -> Result<()> {
+pub fn create(client: Client, mut separation: Separation) -> Result<()> {
     let key = separation.key();
     if !client.create_object(key.kind, &separation.object(), MANAGER)? {
         let known = client.object(&key)?.and_then(|policy| Separation::of_value(&key.namespace, &policy));

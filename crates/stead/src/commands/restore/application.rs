@@ -12,12 +12,14 @@ use stead_cli::flags::Restore;
 use stead_client::{Client, profile};
 use stead_control::names::{CLAIM, DEPLOYMENT, NAMESPACE, SECRET, SERVICE, SET_BACKUP, STATEFUL_SET};
 use stead_json::{Value, json};
+use stead_kinds::networkpolicy::separation::Separation;
 use stead_kinds::statefulset::addresses::Addresses;
 use stead_planner::application::references;
 use stead_planner::claims::{key_of, name_of, part_of};
 use stead_planner::selection::{self, Objects, fresh};
 use stead_planner::target::Target;
 
+use super::apart;
 use super::coordination::{self, Outdated};
 use super::directories::Directories;
 use super::in_place::{Filling, InPlace};
@@ -103,6 +105,7 @@ struct Work<'a> {
     /// The objects whose annotations have the state of members that are replaced.
     outdated: Vec<Outdated>,
     missing: Vec<Key>,
+    closure: Option<Separation>,
     steps: Vec<String>,
     remarks: Vec<String>,
 }
@@ -131,7 +134,11 @@ impl<'a> Work<'a> {
         }
         let statuses = owner_status::find(client, &existing, &mut in_place.owner_statuses)?;
         let outdated = coordination::find(client, &assembly, &emptied, &mut in_place.coordination)?;
+        let namespace = &catalog.query.target.namespace;
+        let chosen = selection::select(&assembly.contents.objects, namespace, &LabelSelector::EVERYTHING).chosen;
+        let closure = apart::closure(client, &assembly, &chosen)?;
         let mut work = Work {
+            closure,
             assembly,
             existing,
             emptied,
@@ -231,6 +238,12 @@ impl<'a> Work<'a> {
                 if self.in_place.undo.is_some() { "keep today's files for an undo" } else { "GIVE UP today's files" };
             self.steps.insert(0, format!("stop the pods of these claims, and {fate}"));
         }
+        if let Some(Separation { copy, .. }) = &self.closure {
+            let step = format!(
+                "cut the pods of {copy} off from other namespaces and the outside, where the original's buckets are"
+            );
+            self.steps.insert(0, step);
+        }
         self.steps.extend(self.statuses.iter().map(|status| format!("give {} its status of that time", status.owner)));
         self.steps.extend(self.outdated.iter().map(Outdated::step));
         let others = self.missing.iter().filter(|key| key.kind != CLAIM || !plan.sources.contains_key(&name_of(key)));
@@ -282,10 +295,14 @@ impl<'a> Work<'a> {
             contents,
             self.missing.iter().map(|key| (key.clone(), contents.objects[key].clone())).collect(),
         )?;
-        part.is_of_other_cluster = super::apart::is_from_other_cluster(client, &self.assembly);
         directories.fetch(&self.assembly, &contents.manifest, &part.needed_directories(contents)?)?;
         directories.delete_leftovers()?;
         self.adopt_retained(client, namespace)?;
+        match self.closure.clone() {
+            // Files are replaced before the objects are created, and the namespace may be among those.
+            Some(closure) if !self.existing.is_empty() => apart::create(client, closure)?,
+            closure => part.closure = closure,
+        }
         self.in_place.replace_files()?;
         if !self.existing.is_empty() {
             addresses::reserve(client, self.old_addresses(), &Objects::new())

@@ -15,6 +15,7 @@ use stead_cli::flags::Restore;
 use stead_client::Client;
 use stead_control::names::{CLAIM, CONFIG_MAP, EVENT, NAMESPACE, SECRET, SERVICE, SERVICE_ACCOUNT, STATEFUL_SET};
 use stead_json::{Value, json};
+use stead_kinds::networkpolicy::separation::Separation;
 use stead_kinds::statefulset::addresses::Addresses;
 use stead_planner::claims::{claims_in, key_of};
 use stead_planner::definitions;
@@ -54,7 +55,7 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
     let renamed = |backup: &Contents| renaming::renamed(backup, original, namespace);
     let select = |backup: &Contents| Part::select(client, backup, namespace, &labels);
     let needed = |backup: &Contents| select(backup)?.needed_directories(backup);
-    let mut is_of_other_cluster = false;
+    let mut closure = None;
     let (backup, statics) = match repository::url_in(&asked.file) {
         Some(url) => {
             let catalog =
@@ -64,8 +65,10 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
             }
             let assembly = catalog.assemble();
             assembly.announce();
-            is_of_other_cluster = apart::is_from_other_cluster(client, &assembly);
             let contents = renamed(&assembly.contents);
+            if namespace == original {
+                closure = apart::closure(client, &assembly, &select(&contents)?.objects)?;
+            }
             directories.fetch(&assembly, &contents.manifest, &needed(&contents)?)?;
             (contents, None)
         }
@@ -86,7 +89,7 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
     let turn = File::open(client.data_dir.join(stead_client::RUN))?;
     turn.lock()?;
     // Reading may have taken hours.
-    let part = Part { is_of_other_cluster, ..select(&backup)? };
+    let part = Part { closure, ..select(&backup)? };
     directories.delete_leftovers()?;
     statics.map_or(Ok(()), StaticVolumes::finish)?;
     part.create(&backup, &directories, namespace).inspect_err(|_| drop(directories.delete_leftovers()))?;
@@ -103,8 +106,8 @@ pub struct Part<'a> {
     objects: Objects,
     derived: Vec<Key>,
     sources: BTreeMap<Key, Result<Source>>,
-    /// Whether its original goes on running elsewhere.
-    pub is_of_other_cluster: bool,
+    /// See [`apart::closure`].
+    pub closure: Option<Separation>,
 }
 
 impl<'a> Part<'a> {
@@ -170,7 +173,7 @@ impl<'a> Part<'a> {
             "the backup was made without --volumes: these claims would start empty: {}",
             lacking.join(", ")
         );
-        Ok(Part { client, objects, derived: Vec::new(), sources, is_of_other_cluster: false })
+        Ok(Part { client, objects, derived: Vec::new(), sources, closure: None })
     }
 
     pub fn needed_directories(&self, backup: &Contents) -> Result<BTreeSet<String>> {
@@ -204,8 +207,14 @@ impl<'a> Part<'a> {
             apart::separate(self.client, backup, &self.objects, namespace)?;
         } else {
             lacking += self.for_each(apart::is_separation, create);
-            if self.is_of_other_cluster {
-                apart::close(self.client, &self.objects, namespace)?;
+            let restored = self.objects.iter().filter(|(key, object)| apart::is_separation(key.kind, object));
+            for separation in restored.filter_map(|(_, policy)| Separation::of_value(namespace, policy)) {
+                if separation.is_closed {
+                    complain!("stead: {}", separation.closure_notice());
+                }
+            }
+            if let Some(closure) = &self.closure {
+                apart::create(self.client, closure.clone())?;
             }
         }
         // An operator would generate another password for the old data.

@@ -119,6 +119,10 @@ fn remove_items(value: &mut Value, field: &str, is_unwanted: impl Fn(&Value) -> 
     }
 }
 
+pub fn uses_host_network(object: &Value) -> bool {
+    POD_SPECS.iter().filter_map(|path| object.pointer(path)).any(|pod| pod["hostNetwork"] == true)
+}
+
 /// Why a copy must not have this object.
 pub fn reason_to_leave_out(kind: &str, object: &Value) -> Option<&'static str> {
     let pods = || POD_SPECS.iter().filter_map(|path| object.pointer(path));
@@ -126,7 +130,7 @@ pub fn reason_to_leave_out(kind: &str, object: &Value) -> Option<&'static str> {
         Some("a copy runs no schedule of backups")
     } else if kind == INGRESS || kind.ends_with(".gateway.networking.k8s.io") {
         Some("it could take the original's requests")
-    } else if pods().any(|pod| pod["hostNetwork"] == true) {
+    } else if uses_host_network(object) {
         Some("its pods could take the original's ports on their machines")
     } else if pods().any(|pod| written_shared_volume(pod).is_some()) {
         Some("its pods could write to the original's files, in a hostPath or nfs volume; apply it with another path")

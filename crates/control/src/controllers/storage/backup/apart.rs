@@ -49,14 +49,14 @@ pub fn prepare(
     let is_closed =
         source != copy || is_from_other_cluster(view, asked) || earlier.as_ref().is_some_and(|one| one.is_closed);
     let mut originals = earlier.map(|earlier| earlier.originals).unwrap_or_default();
+    if is_closed && spec["template"]["spec"]["hostNetwork"] == true {
+        return Err(format!(
+            "pods with hostNetwork cannot be kept apart from the original: run `{}`, or set spec.reachOriginal",
+            source.sandbox_command()
+        ));
+    }
     if source != copy {
         let pod = &mut spec["template"]["spec"];
-        if pod["hostNetwork"] == true {
-            return Err(format!(
-                "pods with hostNetwork cannot be kept apart from the original: run `{}`, or set spec.reachOriginal",
-                source.sandbox_command()
-            ));
-        }
         for substitute in protect_shared_volumes(pod, &format!(".copy.{namespace}.{}", restore.key.name)) {
             plan.note(Note::warning(&restore.key, "SharedVolume", describe(&substitute)));
         }
