@@ -56,6 +56,8 @@ pub enum CopyTask {
     Inspect { volumes: BTreeMap<String, Option<Expected>>, is_full: bool },
     /// Delete a superseded copy or set it aside, if it still has this identity.
     Discard { name: String, identity: Identity, disposal: Disposal },
+    /// Mark a copy as given up, if it still has this token.
+    GiveUp { name: String, token: String },
     /// Delete the directory into which a move has copied.
     DiscardStaged { name: String },
 }
@@ -63,7 +65,7 @@ pub enum CopyTask {
 #[derive(Clone, Debug, PartialEq)]
 pub enum CopyOutcome {
     Inspected(Inspection),
-    Discarded { name: String },
+    Changed { name: String },
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -71,7 +73,7 @@ pub struct Inspection {
     pub copies: BTreeMap<String, Option<Identity>>,
     /// Why identities could not be written.
     pub errors: BTreeMap<String, String>,
-    /// The expected volumes whose copies have come on a named disk, and may not be used yet.
+    /// The expected volumes whose copies have come on a named disk or were given up, and may not be used yet.
     pub undecided: BTreeSet<String>,
     /// A full inspection lists the directories of moves.
     pub staged: Option<BTreeSet<String>>,
@@ -109,6 +111,7 @@ pub trait VolumeStore {
             identity.state = State::Restored;
             identity.token.clear();
             identity.ancestors.clear();
+            identity.is_given_up = false;
         }
         Ok(Some(identity))
     }
@@ -118,7 +121,23 @@ pub trait VolumeStore {
         Ok(self.find(name)?.filter(|identity| identity.state != State::Gone))
     }
 
+    fn is_given_up(&self, name: &str) -> Result<bool> {
+        Ok(self.identity(name)?.is_some_and(|identity| identity.is_given_up))
+    }
+
+    /// Why a copy has to be judged before it is used.
+    fn doubt(&self, name: &str) -> Result<Option<Arrival>> {
+        let arrival = self.arrival(name)?;
+        let is_contested = arrival != Some(Arrival::Chosen) && self.is_given_up(name)?;
+        Ok(if is_contested { Some(Arrival::Contested) } else { arrival })
+    }
+
     fn require_checked(&self, name: &str) -> Result<()> {
+        if self.is_given_up(name)? {
+            return Err(Error::other(format!(
+                "this copy of volume {name} was given up for another; see `stead status`"
+            )));
+        }
         if self.arrival(name)?.is_some() {
             return Err(Error::other(format!(
                 "volume {name} has come with its disk, and is not yet known to be current; see `stead status`"
@@ -230,6 +249,13 @@ pub trait VolumeStore {
         self.write(name, &Identity { state: State::Gone, ..identity.clone() })
     }
 
+    fn give_up(&mut self, name: &str, token: &str) -> Result<()> {
+        match self.identity(name)? {
+            Some(own) if own.token == token => self.write(name, &Identity { is_given_up: true, ..own }),
+            _ => Ok(()),
+        }
+    }
+
     /// Begins the next generation of a volume whose files are about to be replaced on purpose.
     fn begin_refill(&mut self, name: &str) -> Result<()> {
         self.require_checked(name)?;
@@ -252,9 +278,9 @@ pub trait VolumeStore {
         self.write(name, &next)
     }
 
-    /// Carries out the verdict on a copy that has come on a named disk. The mark stays while the copy has to wait.
-    fn settle_arrival(&mut self, name: &str, expected: &Expected) -> Result<()> {
-        let Some(arrival) = self.arrival(name)? else { return Ok(()) };
+    /// Carries out the verdict on a copy that is in doubt. Its mark stays while it has to wait.
+    fn settle_doubt(&mut self, name: &str, expected: &Expected) -> Result<()> {
+        let Some(arrival) = self.doubt(name)? else { return Ok(()) };
         let arrival = if expected.is_adopted { Arrival::Chosen } else { arrival };
         let recorded = expected.recorded.clone().unwrap_or_default();
         // An interrupted run may have renamed the directory already.
@@ -265,6 +291,8 @@ pub trait VolumeStore {
                     if copy.is_open() {
                         let is_chosen = arrival == Arrival::Chosen || copy.token.is_empty();
                         self.continue_with(name, copy, &recorded, is_chosen)?;
+                    } else if copy.is_given_up {
+                        self.write(name, &Identity { is_given_up: false, ..copy })?;
                     }
                     return self.forget_arrival(name);
                 }
@@ -279,9 +307,9 @@ pub trait VolumeStore {
 
     /// Gives a volume of this node its first identity, keeps its owner up to date, and opens it when that is allowed.
     fn update(&mut self, name: &str, expected: &Expected) -> Result<()> {
-        self.settle_arrival(name, expected)?;
+        self.settle_doubt(name, expected)?;
         let is_foreign = expected.is_released && !self.belongs_to(name, &expected.uid)?;
-        if is_foreign || !self.has_directory(name)? || self.arrival(name)?.is_some() {
+        if is_foreign || !self.has_directory(name)? || self.doubt(name)?.is_some() {
             return Ok(());
         }
         if expected.is_adopted
@@ -331,9 +359,9 @@ pub trait VolumeStore {
                 inspection.errors.insert(name.clone(), error.to_string());
             }
             let mut found = self.find(name)?;
-            // The record is what the next check needs, so an unchecked copy must not replace it.
-            if expected.is_some() && self.arrival(name)?.is_some() {
-                found = None;
+            if expected.is_some() && self.doubt(name)?.is_some() {
+                // Nobody may act on an unchecked identity. One that is given up only tells why the pods wait.
+                found = found.filter(|copy| copy.is_given_up);
                 inspection.undecided.insert(name.clone());
             }
             inspection.copies.insert(name.clone(), found);
@@ -357,11 +385,15 @@ pub trait VolumeStore {
             CopyTask::Inspect { volumes, is_full } => self.inspect(volumes, *is_full).map(CopyOutcome::Inspected),
             CopyTask::Discard { name, identity, disposal } => {
                 self.discard(name, identity, *disposal)?;
-                Ok(CopyOutcome::Discarded { name: name.clone() })
+                Ok(CopyOutcome::Changed { name: name.clone() })
+            }
+            CopyTask::GiveUp { name, token } => {
+                self.give_up(name, token)?;
+                Ok(CopyOutcome::Changed { name: name.clone() })
             }
             CopyTask::DiscardStaged { name } => {
                 self.remove(name)?;
-                Ok(CopyOutcome::Discarded { name: name.clone() })
+                Ok(CopyOutcome::Changed { name: name.clone() })
             }
         }
     }

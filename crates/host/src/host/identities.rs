@@ -74,7 +74,9 @@ impl Host {
     pub(super) fn perform_copy_task(&self, task: &CopyTask) -> Result<Observation, Fault> {
         let outcome = match task {
             CopyTask::Inspect { volumes, is_full } => self.inspect(volumes, *is_full).map(CopyOutcome::Inspected),
-            CopyTask::Discard { name, .. } => self.change_volumes(disk_of(name), |store| store.perform(task)),
+            CopyTask::Discard { name, .. } | CopyTask::GiveUp { name, .. } => {
+                self.change_volumes(disk_of(name), |store| store.perform(task))
+            }
             CopyTask::DiscardStaged { name } => self.discard_staged(name),
         };
         outcome
@@ -93,7 +95,7 @@ impl Host {
         for disk in named_disks::responding(&self.machine_directory()) {
             self.change_volumes(Some(&disk.name), |store| store.remove(name))?;
         }
-        Ok(CopyOutcome::Discarded { name: name.to_owned() })
+        Ok(CopyOutcome::Changed { name: name.to_owned() })
     }
 
     /// The volumes of a disk that hangs get errors and no results, so their records stay and the agent asks again.

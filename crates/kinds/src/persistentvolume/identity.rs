@@ -23,7 +23,7 @@ pub const ADOPT: &str = "stead.local/adopt-copy";
 pub const DISMISSED: &str = "stead.local/dismissed-copies";
 /// On the Lease of a node, by that node: the [`Report`] of copies that may have a rival elsewhere.
 pub const HELD: &str = "stead.local/volume-copies";
-/// On the Lease of a node, by the controller: the part of that report which the node is to delete or set aside.
+/// On the Lease of a node, by the controller: the part of that report which the node is to delete, set aside or mark.
 pub const SUPERSEDED: &str = "stead.local/superseded-copies";
 
 /// The directory beside the volumes of a node that has a file for each identity.
@@ -46,6 +46,10 @@ pub struct Identity {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced: Vec<String>,
     pub state: State,
+    /// The cluster has gone on with another copy. Restored objects may not know that, so the copy itself remembers it
+    /// until an administrator adopts it.
+    #[serde(default, rename = "givenUp", skip_serializing_if = "std::ops::Not::not")]
+    pub is_given_up: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,6 +113,7 @@ impl Identity {
         };
         let mut next =
             Identity { token, generation: self.generation.saturating_add(step), state: State::Open, ..self.clone() };
+        next.is_given_up = false;
         if self.is_whole() {
             next.ancestors.push(self.token.clone());
         } else {
@@ -153,12 +158,16 @@ pub struct Report {
     pub epoch: Option<String>,
     /// The keys are the names of the volumes.
     pub copies: BTreeMap<String, Identity>,
-    /// The node's own volumes whose copies have come on a named disk, and wait for an administrator's choice.
+    /// The node's own volumes that wait for an administrator's choice: their copies have come on a named disk, or were
+    /// given up.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub undecided: BTreeSet<String>,
     /// In the controller's answer: those of the copies that the node has to keep as orphans.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub kept: BTreeSet<String>,
+    /// In the controller's answer: the tokens of further copies, which the node has to mark as given up.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub given_up: BTreeMap<String, String>,
     /// Whether the node has more copies than an annotation can hold.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_truncated: bool,

@@ -58,7 +58,8 @@ pub(crate) struct Identities {
     is_report_current: bool,
     /// The revision of the Lease whose list of superseded copies was carried out.
     lease_seen: Option<Revision>,
-    discarding: BTreeSet<String>,
+    /// The copies that are being discarded or marked.
+    changing: BTreeSet<String>,
     /// Since when each directory of a move has been without its move.
     abandoned: BTreeMap<String, Timestamp>,
 }
@@ -184,6 +185,7 @@ fn to_record(volume: &Object, found: Option<&Identity>) -> Option<Identity> {
 fn may_have_rival(found: &Identity, volume: Option<&Object>) -> bool {
     match volume {
         _ if !found.is_open() => found.is_closed(),
+        _ if found.is_given_up => true,
         // A restored move may give the volume away, and its record with it.
         Some(volume) => is_sealed(volume),
         // The volume may have been restored elsewhere while this machine was away.
@@ -253,8 +255,8 @@ impl NodeAgent {
     pub(crate) fn copy_task_done(&mut self, now: Timestamp, outcome: CopyOutcome) {
         match outcome {
             CopyOutcome::Inspected(inspection) => self.inspected(now, inspection),
-            CopyOutcome::Discarded { name } => {
-                self.identities.discarding.remove(&name);
+            CopyOutcome::Changed { name } => {
+                self.identities.changing.remove(&name);
                 self.identities.look_at(&name);
             }
         }
@@ -267,9 +269,14 @@ impl NodeAgent {
                 self.identities.poll_by(now + RETRY_AFTER);
                 self.record_node_event(&Event::warning("VolumeIdentityFailed", failure.message), now);
             }
-            // The next renewal of the Lease or the next poll retries it.
+            // The next renewal of the Lease or the next poll retries these.
+            CopyTask::GiveUp { name, .. } => {
+                self.identities.changing.remove(&name);
+                let text = format!("write the identity of volume {name}: {}", failure.message);
+                self.record_node_event(&Event::warning("VolumeIdentityFailed", text), now);
+            }
             CopyTask::Discard { name, .. } | CopyTask::DiscardStaged { name } => {
-                self.identities.discarding.remove(&name);
+                self.identities.changing.remove(&name);
                 let text = format!("delete the stale copy {name}: {}", failure.message);
                 self.record_node_event(&Event::warning("VolumeFailedDelete", text), now);
             }
@@ -306,7 +313,8 @@ impl NodeAgent {
             if self.identities.dirty.contains(&name) || self.identities.poll_at.is_none() {
                 continue;
             }
-            // A directory whose first identity could not be written is not missing.
+            // An undecided copy is judged by the record, so it must not replace that. A directory whose first identity
+            // could not be written is not missing.
             let is_unwritten = is_undecided || found.is_none() && inspection.errors.contains_key(&name);
             let is_recorded = is_unwritten || volume.is_none_or(|volume| self.record_identity(volume, found.as_ref()));
             // Until the record is that of the chosen copy, the controller must not act on it.
@@ -348,11 +356,17 @@ impl NodeAgent {
             return;
         }
         let Some(superseded) = Report::in_epoch(lease, SUPERSEDED, &self.identities.epoch) else { return };
+        for (name, token) in superseded.given_up {
+            let is_due = self.identities.reported.get(&name).is_some_and(|copy| !copy.is_given_up);
+            if is_due && self.own_volume(snapshot, &name).is_none() && self.identities.changing.insert(name.clone()) {
+                self.begin_copy_task(CopyTask::GiveUp { name, token });
+            }
+        }
         for (name, identity) in superseded.copies {
             let is_needed = self.own_volume(snapshot, &name).is_some()
                 || self.reclaim.copies.values().any(|source| *source == name);
             let is_held = self.identities.reported.get(&name) == Some(&identity);
-            if is_held && !is_needed && self.identities.discarding.insert(name.clone()) {
+            if is_held && !is_needed && self.identities.changing.insert(name.clone()) {
                 let disposal = if superseded.kept.contains(&name) { Disposal::SetAside } else { Disposal::Delete };
                 self.begin_copy_task(CopyTask::Discard { name, identity, disposal });
             }
@@ -368,7 +382,7 @@ impl NodeAgent {
             let due = *self.identities.abandoned.entry(name.clone()).or_insert(now) + STAGED_GRACE;
             if now < due {
                 self.identities.poll_by(due);
-            } else if self.identities.discarding.insert(name.clone()) {
+            } else if self.identities.changing.insert(name.clone()) {
                 self.begin_copy_task(CopyTask::DiscardStaged { name });
             }
         }

@@ -193,3 +193,24 @@ fn no_order_of_orders_loses_a_write() {
         }
     }
 }
+
+#[test]
+fn a_copy_that_is_given_up_waits_whatever_the_objects_say_until_it_is_adopted() {
+    for is_closed in [false, true] {
+        let [mut store, ..] = machines();
+        if is_closed {
+            store.hand_over(NAME, "other").unwrap();
+        }
+        let old = store.identities[NAME].clone();
+        store.give_up(NAME, "another token").unwrap();
+        assert_eq!(store.identities[NAME], old);
+        store.give_up(NAME, &old.token).unwrap();
+        let restored = Expected { uid: "v1".into(), recorded: Some(old), opening: Opening::Any, ..Expected::default() };
+        let volumes = BTreeMap::from([(NAME.to_owned(), Some(restored.clone()))]);
+        assert!(store.inspect(&volumes, false).unwrap().undecided.contains(NAME));
+        assert!(store.require_open(NAME).is_err() && store.hand_over(NAME, "other").is_err());
+        store.update(NAME, &Expected { is_adopted: true, ..restored }).unwrap();
+        store.require_open(NAME).unwrap();
+        assert_eq!(store.directories[NAME], [0]);
+    }
+}

@@ -67,6 +67,29 @@ fn a_diverged_copy_is_a_problem_until_it_is_dismissed_or_taken() {
 }
 
 #[test]
+fn restored_objects_start_no_pod_on_a_copy_that_was_given_up() {
+    let cluster = &with_database("given-up");
+    let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    cluster.eventually(&format!("test -e data/nodes/node-0/volumes/.identities/{volume}"));
+    cluster.sh("stead backup objects.tar --data-dir data && stead down --data-dir data").ok();
+    cluster
+        .sh(&format!("cd data/nodes && cp -a node-0/volumes node-1 && echo friday > node-1/volumes/{volume}/day"))
+        .ok();
+    cluster.start("").ok();
+    cluster.stead(&advice(cluster, "adopt")).ok();
+    runs_with(cluster, "node-1", "friday");
+    cluster.eventually(&format!("grep givenUp data/nodes/node-0/volumes/.identities/{volume}"));
+    cluster.stead("down").ok();
+    cluster.stead("restore objects.tar --keep-volumes").ok();
+    cluster.start("").ok();
+    cluster.eventually("stead status --data-dir data | grep 'was given up for another; .* --node node-1'");
+    cluster.kubectl("exec db-0 -- true").fails();
+    cluster.stead(&advice(cluster, "adopt")).ok();
+    runs_with(cluster, "node-1", "friday");
+    cluster.eventually("! stead status --data-dir data | grep 'volume adopt'");
+}
+
+#[test]
 fn a_node_that_passes_off_an_old_copy_has_the_real_one_set_aside_and_not_deleted() {
     let cluster = &with_database("old-copy");
     let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");

@@ -6,6 +6,7 @@
 //! - A volume is never taken from a node that has it open. Another node gets it only by knowing its token, or its uid
 //!   if no token was recorded.
 //! - Only the volume's own node can show that a copy is superseded. Copies that have diverged are kept and named.
+//! - A copy that the cluster has left is marked on its own disk, so that no restored objects start pods on it.
 //! - A node that lies about its copy has none deleted but the one that was sent to it, or a restored one.
 
 #[cfg(test)]
@@ -174,17 +175,36 @@ fn undecided_node<'a>(view: &View<'a>, volume: &Object) -> Option<&'a str> {
     report_of(view, home)?.undecided.contains(&*volume.key.name).then_some(home)
 }
 
+fn ask_about_own_copy(view: &View, volume: &Object, node: &str) -> String {
+    let name = &*volume.key.name;
+    let own = report_of(view, node).and_then(|mut report| report.copies.remove(name));
+    if !own.is_some_and(|own| own.is_given_up) {
+        return format!(
+            "its pods wait, because nothing shows whether the copy on the disk of node {node} is current; \
+             `stead volume adopt {name} --node {node}` starts them on it, or \
+             `stead volume dismiss {name} --node {node}` sets it aside and says how to restore a backup"
+        );
+    }
+    let remedy = match rivals(view, volume).iter().find(|rival| !rival.identity.is_given_up) {
+        Some(rival) => {
+            let other = &rival.node.key.name;
+            format!("`stead volume adopt {name} --node {other}` starts them on the copy of node {other}")
+        }
+        None => "start or join the machine that has the other".to_owned(),
+    };
+    format!(
+        "its pods wait, because the copy on node {node} was given up for another; {remedy}, or \
+         `stead volume adopt {name} --node {node}` goes back to the given-up copy"
+    )
+}
+
 fn decide<'a>(view: &View<'a>, volume: &Object) -> Decision<'a> {
     let name = &volume.key.name;
     if let Some(chosen) = volume.meta.annotation(ADOPT) {
         return adopt(view, volume, chosen);
     }
     if let Some(node) = undecided_node(view, volume) {
-        return Decision::Notice(format!(
-            "its pods wait, because nothing shows whether the copy on the disk of node {node} is current; \
-             `stead volume adopt {name} --node {node}` starts them on it, or \
-             `stead volume dismiss {name} --node {node}` sets it aside and says how to restore a backup"
-        ));
+        return Decision::Notice(ask_about_own_copy(view, volume, node));
     }
     let Some(record) = Record::of(volume) else { return Decision::Nothing };
     let own = &record.identity;
@@ -260,7 +280,8 @@ fn follow_newest<'a>(rivals: &[Rival<'a>], own: &Identity, is_own_reachable: boo
             Age::Older | Age::Replacement | Age::Unknown => false,
         }
     };
-    let ahead = rivals.iter().filter(|rival| rival.identity.is_whole() && is_ahead(&rival.identity));
+    let is_usable = |other: &Identity| other.is_whole() && !other.is_given_up;
+    let ahead = rivals.iter().filter(|rival| is_usable(&rival.identity) && is_ahead(&rival.identity));
     match ahead.max_by_key(|rival| (rival.identity.generation, rival.identity.is_open())) {
         Some(rival) => Decision::Follow(rival.node, Some(rival.identity.clone())),
         None => Decision::Nothing,
@@ -373,6 +394,16 @@ fn carry_out(view: &View, volume: &Object, decision: Decision) -> Plan {
     plan
 }
 
+/// Whether an administrator has dismissed the copy on this node, or the volume's node has gone on from it.
+fn is_left_behind(view: &View, node: &str, name: &str, copy: &Identity) -> bool {
+    let Some(volume) = view.get(VOLUME, "", name) else { return false };
+    let Some(record) = Record::of(volume).filter(|record| record.node != node) else { return false };
+    let standing = compare(copy, &record.identity);
+    let is_replaced = standing.age == Age::Older && record.identity.is_open() && is_current(view, volume, &record);
+    let is_dismissed = identity::dismissed(volume.meta.annotation(DISMISSED)).get(node) == Some(&copy.token);
+    (is_replaced || is_dismissed) && !standing.is_covered
+}
+
 /// The node gets back its own identities, and so learns no token by which it could claim the volume.
 fn list_superseded(view: &View, lease: &Object) -> Plan {
     let disposal = |name: &str, copy: &Identity| {
@@ -390,13 +421,16 @@ fn list_superseded(view: &View, lease: &Object) -> Plan {
     let held = report_of(view, &lease.key.name).unwrap_or_default();
     let mut report = Report { epoch: held.epoch, is_truncated: held.is_truncated, ..Report::default() };
     for (name, copy) in held.copies {
+        if !copy.is_given_up && is_left_behind(view, &lease.key.name, &name, &copy) {
+            report.given_up.insert(name.clone(), copy.token.clone());
+        }
         let Some(disposal) = disposal(&name, &copy) else { continue };
         if disposal == Disposal::SetAside {
             report.kept.insert(name.clone());
         }
         report.copies.insert(name, copy);
     }
-    let text = (!report.copies.is_empty()).then(|| report.text());
+    let text = (!report.copies.is_empty() || !report.given_up.is_empty()).then(|| report.text());
     let mut plan = Plan::none();
     if lease.meta.annotation(SUPERSEDED) != text.as_deref() {
         let mut value = lease.value();

@@ -55,8 +55,14 @@ fn decision(world: &World) -> String {
     }
 }
 
+fn answer_to_b(world: &World) -> Report {
+    let actions = reconcile(&world.view(), &Key::new(LEASE, NODE_LEASES, "b")).actions;
+    let [crate::plan::Action::Update { value, .. }] = &actions[..] else { return Report::default() };
+    serde_json::from_str(value["metadata"]["annotations"][SUPERSEDED].as_str().unwrap()).unwrap()
+}
+
 fn deletes_on_b(world: &World) -> bool {
-    !reconcile(&world.view(), &Key::new(LEASE, NODE_LEASES, "b")).actions.is_empty()
+    !answer_to_b(world).copies.is_empty()
 }
 
 #[test]
@@ -126,10 +132,7 @@ fn a_copy_is_deleted_only_on_the_word_of_the_node_that_it_was_sent_to() {
         [(sent_to("a"), false), (State::Restored, false), (sent_to("c"), true), (State::Received, true)]
     {
         let world = cluster(second(), Some(first(state)));
-        let actions = reconcile(&world.view(), &Key::new(LEASE, NODE_LEASES, "b")).actions;
-        let [crate::plan::Action::Update { value, .. }] = &actions[..] else { panic!("{actions:?}") };
-        let answer: Report =
-            serde_json::from_str(value["metadata"]["annotations"][SUPERSEDED].as_str().unwrap()).unwrap();
+        let answer = answer_to_b(&world);
         assert!(answer.copies.contains_key("v"));
         assert_eq!(answer.kept.contains("v"), is_kept);
     }
@@ -169,4 +172,15 @@ fn an_undecided_copy_asks_for_a_choice_and_has_no_other_deleted() {
     world.put(LEASE, lease);
     assert!(decision(&world).contains("`stead volume adopt v --node a`"));
     assert!(!deletes_on_b(&world));
+}
+
+#[test]
+fn a_copy_that_the_cluster_has_left_is_marked_and_never_followed() {
+    let restored = first(State::Restored).opened("restored".into());
+    let world = cluster(restored, Some(first(State::Open)));
+    let answer = answer_to_b(&world);
+    assert_eq!((answer.copies.len(), &*answer.given_up["v"]), (0, "first"));
+
+    let world = cluster(first(State::Gone), Some(Identity { is_given_up: true, ..second() }));
+    assert!(decision(&world).starts_with("node b has another copy"));
 }
