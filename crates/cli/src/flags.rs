@@ -27,7 +27,7 @@ pub use data::{Adopt, Backup, Disks, Dismiss, FoundVolumes, Promote, Repair, Res
 pub use fleet::{Support, Upgrade};
 pub use machines::{Certificates, Join, Migrate, Token};
 pub use minikube::MinikubeFlags;
-pub use protect::{AddRepository, Backups, Drill, Place, Protect, Repositories};
+pub use protect::{AddRepository, Backups, Drill, Place, Protect, Repositories, Rules};
 pub use recover::Recover;
 pub use sandbox::{CreateSandbox, Sandboxes};
 pub use server::{EtcdFlags, ServerFlags};

@@ -13,6 +13,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use stead_kinds::stead::drill::DrillResult;
 
+pub use self::hold::release_new_series;
 use crate::listing::Backup;
 
 /// As with `restic forget`: the last ones, and the last one of so many days, weeks and months that have a backup, in

@@ -50,8 +50,7 @@ pub struct Backup {
     /// Remove the backup with this id from the repository of --to
     #[arg(long, value_name = "ID", requires = "to", conflicts_with_all = ["list", "keep", "every"])]
     pub forget: Option<String>,
-    /// Remove what has expired from the repository of --to, by the --keep flags or else by each
-    /// schedule's rules
+    /// The earlier form of `stead repository prune`, for the repository of --to
     #[arg(long, requires = "to", conflicts_with_all = ["list", "forget", "every", "volumes", "verify"])]
     pub prune: bool,
     /// With --prune: show why each backup would stay, and remove nothing

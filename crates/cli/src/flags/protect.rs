@@ -1,5 +1,6 @@
 //! The flags of `stead protect`, and of the commands that look after its backups.
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueHint};
@@ -97,6 +98,23 @@ pub struct AddRepository {
     pub credentials: Option<PathBuf>,
 }
 
+/// Rules that take the place of those which the schedules have recorded.
+#[derive(Clone, Debug, PartialEq, Args)]
+pub struct Rules {
+    /// In place of the schedules' rules, keep the last N backups of each schedule
+    #[arg(long, value_name = "N")]
+    pub keep: Option<NonZeroUsize>,
+    /// Or keep the last backup of this many days
+    #[arg(long, value_name = "N")]
+    pub keep_daily: Option<NonZeroUsize>,
+    /// Or of this many weeks
+    #[arg(long, value_name = "N")]
+    pub keep_weekly: Option<NonZeroUsize>,
+    /// Or of this many months; the four flags add up
+    #[arg(long, value_name = "N")]
+    pub keep_monthly: Option<NonZeroUsize>,
+}
+
 #[derive(Clone, Debug, PartialEq, Subcommand)]
 pub enum Repositories {
     /// Try a bucket or a directory, and give it a name; for a name that exists, replace its keys
@@ -110,6 +128,8 @@ pub enum Repositories {
     Prune {
         #[command(flatten)]
         place: Place,
+        #[command(flatten)]
+        rules: Rules,
         /// Show why each backup would stay, and remove nothing
         #[arg(long, conflicts_with = "yes")]
         dry_run: bool,

@@ -4,7 +4,7 @@
 //! writer can set is the time at which the storage has received a file.
 //!
 //! Guarantee: such a backup goes only if it has also expired among those that the storage had a week ago, whatever is
-//! written since. Only a series that is less than an hour old needs no such wait, if its rules have not changed.
+//! written since.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,7 @@ use super::{Reason, Retention, Verdicts, judge_by_rules};
 use crate::listing::Backup;
 
 const HOLD: SignedDuration = SignedDuration::from_hours(7 * 24);
-/// Somebody who tries the rules out sees their effect at once.
-const TRIAL: SignedDuration = SignedDuration::from_hours(1);
+const FIRST_HOUR: SignedDuration = SignedDuration::from_hours(1);
 
 pub(super) fn apply(verdicts: &mut Verdicts, backups: &[Backup], instead: Option<Retention>, now: Timestamp) {
     let guarded: BTreeSet<&str> = backups.iter().filter(|one| one.is_append_only).map(|one| &*one.series).collect();
@@ -30,17 +29,27 @@ pub(super) fn apply(verdicts: &mut Verdicts, backups: &[Backup], instead: Option
     for backup in backups.iter().filter(|backup| guarded.contains(&*backup.series)) {
         let Some(reasons) = verdicts.get_mut(&backup.id).filter(|reasons| reasons.is_empty()) else { continue };
         let has_expired_long_ago = week_ago.get(&backup.id).is_some_and(Vec::is_empty);
-        if !has_expired_long_ago && !is_trial(backup, backups, instead, now) {
+        if !has_expired_long_ago {
             reasons.push(Reason::Held);
         }
     }
 }
 
-fn is_trial(backup: &Backup, all: &[Backup], instead: Option<Retention>, now: Timestamp) -> bool {
+/// Ends the hold of series that are less than an hour old, and whose rules have not changed. Scripts that try out
+/// `stead backup --prune` rely on that.
+pub fn release_new_series(verdicts: &mut Verdicts, backups: &[Backup], instead: Option<Retention>, now: Timestamp) {
+    for backup in backups.iter().filter(|backup| is_new(backup, backups, instead, now)) {
+        if let Some(reasons) = verdicts.get_mut(&backup.id) {
+            reasons.retain(|reason| *reason != Reason::Held);
+        }
+    }
+}
+
+fn is_new(backup: &Backup, all: &[Backup], instead: Option<Retention>, now: Timestamp) -> bool {
     let rules = |one: &Backup| instead.or(one.policy.as_ref().map(|policy| policy.retention));
     let mut series = all.iter().filter(|other| other.series == backup.series);
     series.all(|other| {
-        now.duration_since(other.time) < TRIAL && (other.time < backup.time || rules(other) == rules(backup))
+        now.duration_since(other.time) < FIRST_HOUR && (other.time < backup.time || rules(other) == rules(backup))
     })
 }
 
@@ -117,13 +126,16 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_of_a_new_series_goes_at_once_only_by_its_own_rules_or_those_of_the_administrator() {
+    fn a_new_series_is_held_too_and_released_only_by_its_own_rules_or_those_of_the_administrator() {
         let [first, second] = [0, 60].map(|seconds| Timestamp::from_second(seconds).unwrap());
         let one = Retention::default();
         for (rules, instead, left) in [(one, None, 1), (RULES, None, 2), (RULES, Some(one), 1)] {
             let mut backups = vec![backup(first, first, rules), backup(second, second, one)];
             prune(&mut backups, instead, second);
-            assert_eq!(backups.len(), left);
+            assert_eq!(backups.len(), 2);
+            let mut verdicts = judge_all(&backups, instead, second);
+            release_new_series(&mut verdicts, &backups, instead, second);
+            assert_eq!(2 - expired(verdicts).len(), left);
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
 use stead_backup_restic::{Access, Run, Spelling, unquoted};
-use stead_cli::flags::{AddRepository, Backup, Repositories};
+use stead_cli::flags::{AddRepository, Backup, Repositories, Rules};
 use stead_client::Client;
 use stead_control::names::{NODE, REPOSITORY, SECRET};
 use stead_json::{Value, json};
@@ -33,8 +33,8 @@ pub fn run(asked: Repositories) -> Result<()> {
         Repositories::Add(asked) => add(&asked),
         Repositories::List { cluster } => list(Client::new(&cluster.data_dir)),
         Repositories::TakeOver { cluster } => backup::identity::take_over(&cluster.data_dir),
-        Repositories::Prune { place, dry_run, yes } => {
-            let flags = Backup { dry_run, ..backup::flags_for(&place) };
+        Repositories::Prune { place, rules: Rules { keep, keep_daily, keep_weekly, keep_monthly }, dry_run, yes } => {
+            let flags = Backup { dry_run, keep, keep_daily, keep_weekly, keep_monthly, ..backup::flags_for(&place) };
             backup::repository::prune(&flags, &backup::url_of(&place)?, Some(Consent::of(yes)))
         }
         Repositories::Forget { place, id, yes } => {

@@ -285,7 +285,7 @@ fn a_restored_copy_leaves_the_backups_of_its_original_alone() {
 }
 
 #[test]
-fn pruning_from_outside_follows_new_rules_only_after_a_week() {
+fn pruning_from_outside_holds_expired_backups_for_a_week() {
     let cluster = &sets::cluster("append-only", 1);
     let url = format!("local:{}/restic", cluster.dir.display());
     let prune = |flags: &str| cluster.sh(&format!("RESTIC_PASSWORD=x stead repository prune {url} {flags}"));
@@ -297,12 +297,13 @@ fn pruning_from_outside_follows_new_rules_only_after_a_week() {
         json!({"url": url, "secretRef": secret, "access": "AppendOnly"}),
     ));
     cluster.wait("backuprepository/disk", "condition=Ready");
-    for keep in [9, 1] {
-        cluster.stead(&format!("backup --keep {keep} --to {url}")).ok();
+    for _ in 0..2 {
+        cluster.sh(&format!("RESTIC_PASSWORD=x stead backup --keep 1 --to {url} --data-dir data")).ok();
     }
     prune("--dry-run").says("held for 7 days");
     prune("--yes").says("removed 0 of 2");
     cluster.sh("touch -d '8 days ago' restic/snapshots/*").ok();
+    prune("--keep 2 --yes").says("removed 0 of 2");
     prune("--yes").says("removed 1 of 2");
 }
 

@@ -14,10 +14,11 @@ use stead_backup_restic::{
 };
 use stead_cli::flags::Backup as Flags;
 use stead_client::Client;
+use stead_control::names::REPOSITORY;
 use stead_io::channel::Watcher;
 use stead_json::{Value, json};
 use stead_kinds::patch;
-use stead_kinds::stead::repository::RepositoryStatus;
+use stead_kinds::stead::repository::{RepositorySpec, RepositoryStatus};
 use stead_transfer::manifest::Gap;
 use stead_transfer::protocol::{Answer, ClusterBackup, Order, unexpected};
 use stead_transfer_io::session::Session;
@@ -59,6 +60,19 @@ pub fn of_cluster(data_dir: &Path) -> Result<Vec<Access>> {
     let answer = Session::of_command(data_dir, "")?.call(Order::Repositories, &mut |_| Ok(()))?;
     let Answer::Repositories(all) = answer else { return Err(unexpected().into()) };
     Ok(all)
+}
+
+/// The mode that a BackupRepository of the cluster gives this repository, even one whose Secret is missing.
+pub fn declared_mode(client: Client, access: &Access) -> Result<Option<Mode>> {
+    let mut modes = Vec::new();
+    for object in client.objects(REPOSITORY, "")? {
+        let spec = RepositorySpec::of_value(&object)?;
+        let has_same_id = access.id.is_some() && RepositoryStatus::of_value(&object).id == access.id;
+        if has_same_id || spec.url.trim_end_matches('/') == access.url.trim_end_matches('/') {
+            modes.push(spec.access);
+        }
+    }
+    Ok([Mode::ReadOnly, Mode::AppendOnly, Mode::ReadWrite].into_iter().find(|mode| modes.contains(mode)))
 }
 
 fn read_text(file: &Path) -> Result<String> {
@@ -119,7 +133,11 @@ pub fn write(asked: &Flags, url: &str) -> Result<()> {
     let mut session = Session::of_command(&asked.cluster.data_dir, "")?;
     // A directory that had a repository may be a disk that is not mounted.
     let is_new = !stead_backup_format::schedules::has_succeeded(&asked.cluster.data_dir, url);
-    let (access, _) = open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), is_new)?;
+    let (mut access, _) = open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), is_new)?;
+    // Credentials on the command line bring no mode.
+    if access.mode == Mode::ReadWrite {
+        access.mode = declared_mode(Client::new(&asked.cluster.data_dir), &access)?.unwrap_or_default();
+    }
     ensure!(access.mode != Mode::ReadOnly, "{url} is read-only for this cluster");
     let retention = retention_of(asked);
     if retention.is_some() && access.mode == Mode::AppendOnly {
@@ -222,7 +240,11 @@ pub fn verify(asked: &Flags, url: &str) -> Result<()> {
 /// The retention of clusters that may only append. `--prune` has never asked, and gives no `consent`.
 pub fn prune(asked: &Flags, url: &str, consent: Option<Consent>) -> Result<()> {
     let (access, backups) = open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), false)?;
-    let verdicts = retention::judge_all(&backups, retention_of(asked), stead_io::clock::now());
+    let now = stead_io::clock::now();
+    let mut verdicts = retention::judge_all(&backups, retention_of(asked), now);
+    if consent.is_none() {
+        retention::release_new_series(&mut verdicts, &backups, retention_of(asked), now);
+    }
     if asked.dry_run {
         tell!("{}", table(&backups, &verdicts));
         return Ok(());
