@@ -74,7 +74,7 @@ const RULES: &[(&str, &[Rule])] = &[
 
 /// The rules that run after validation, by kind and in this order. Quotas come last, when the object is stored.
 const CHECKS: &[(&str, &[Check])] = &[
-    ("pods", &[limits::pod, podsecurity::pod]),
+    ("pods", &[limits::pod, podsecurity::pod, copies::closed_pod]),
     ("persistentvolumeclaims", &[limits::claim]),
     ("setbackups.stead.local", &[backup::schedules, backup::series]),
     ("backuprepositories.stead.local", &[backup::schedules]),

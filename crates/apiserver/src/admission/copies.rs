@@ -1,7 +1,7 @@
 //! Copies of an application beside their original.
 
 use stead_api::{AdmissionOutput, Request, Status};
-use stead_kinds::names::SET_BACKUP;
+use stead_kinds::names::{NETWORK_POLICY, SET_BACKUP};
 use stead_kinds::networkpolicy::separation::{Party, Separation};
 use stead_kinds::stead::set_backup::BackupSpec;
 use stead_kinds::stead::set_restore::RestoreSpec;
@@ -52,6 +52,26 @@ pub(super) fn rights_to_separate(
         if access::allowed(ctx.store.snapshot(), &request.user, &wanted).is_err() {
             return Err(pending
                 .forbidden(&format!("it needs the permission to create networkpolicies in namespace {namespace:?}")));
+        }
+    }
+    Ok(())
+}
+
+/// No policy applies to a pod in its machine's network, whoever creates it.
+pub(super) fn closed_pod(
+    ctx: &mut Context,
+    _: &Request,
+    pending: &mut PendingWrite,
+    _: &mut AdmissionOutput,
+) -> Result<(), Status> {
+    if !pending.is_creation() || pending.new["spec"]["hostNetwork"] != true {
+        return Ok(());
+    }
+    let namespace = &*pending.key.namespace;
+    for separation in ctx.store.snapshot().list(NETWORK_POLICY, namespace).filter_map(|policy| Separation::of(policy)) {
+        if separation.is_closed && separation.copy.has(namespace, pending.name()) {
+            let why = format!("a closed copy cannot use hostNetwork: {}", separation.closure_notice());
+            return Err(pending.forbidden(&why));
         }
     }
     Ok(())

@@ -8,7 +8,9 @@ use crate::defaulting::put;
 const OWN_VOLUMES: [&str; 8] =
     ["configMap", "secret", "projected", "downwardAPI", "emptyDir", "image", "persistentVolumeClaim", "ephemeral"];
 /// The volumes that are the same for each copy of a pod, whatever its name and namespace.
-const SHARED_VOLUMES: [&str; 7] = ["hostPath", "nfs", "iscsi", "fc", "rbd", "cephfs", "glusterfs"];
+pub const SHARED_VOLUMES: &[&str] = &["hostPath", "nfs", "iscsi", "fc", "rbd", "cephfs", "glusterfs"];
+/// Those that are also the same in another cluster, which has its own machines.
+pub const NETWORK_VOLUMES: &[&str] = SHARED_VOLUMES.split_at(1).1;
 /// Those of the Pod Security level baseline, and the three with which databases lock memory and set limits.
 const CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE SETFCAP SETGID \
                             SETPCAP SETUID SYS_CHROOT IPC_LOCK SYS_NICE SYS_RESOURCE";
@@ -37,13 +39,13 @@ pub fn confine(pod: &mut Value) -> Result<Vec<String>, String> {
     Ok(emptied)
 }
 
-/// The name of a volume in which a copy of this pod could write to the original's files.
-pub fn written_shared_volume(pod: &Value) -> Option<&str> {
-    pod["volumes"].as_array()?.iter().find(|volume| is_written_and_shared(pod, volume))?["name"].as_str()
+/// The name of a volume of these kinds to which the pod can write.
+pub fn written_volume<'a>(pod: &'a Value, kinds: &[&str]) -> Option<&'a str> {
+    pod["volumes"].as_array()?.iter().find(|volume| is_written(pod, volume, kinds))?["name"].as_str()
 }
 
-fn is_written_and_shared(pod: &Value, volume: &Value) -> bool {
-    let is_shared = SHARED_VOLUMES.iter().any(|kind| volume[*kind].is_object() && volume[*kind]["readOnly"] != true);
+fn is_written(pod: &Value, volume: &Value, kinds: &[&str]) -> bool {
+    let is_shared = kinds.iter().any(|kind| volume[*kind].is_object() && volume[*kind]["readOnly"] != true);
     let containers = CONTAINERS.iter().flat_map(|field| list(&pod[*field]));
     let mut mounts = containers.flat_map(|container| list(&container["volumeMounts"]));
     is_shared && mounts.any(|mount| mount["name"] == volume["name"] && mount["readOnly"] != true)
@@ -56,12 +58,13 @@ pub enum Substitute {
     ReadOnly { volume: String },
 }
 
-/// Keeps a pod from writing to the original's files. `directory` is a name that no other copy has.
-pub fn protect_shared_volumes(pod: &mut Value, directory: &str) -> Vec<Substitute> {
+/// Keeps a pod from writing to the original's files in volumes of these kinds. `directory` is a name that no other
+/// copy has.
+pub fn protect_shared_volumes(pod: &mut Value, kinds: &[&str], directory: &str) -> Vec<Substitute> {
     let original = pod.clone();
     let mut substitutes = Vec::new();
     for (index, source) in list(&original["volumes"]).iter().enumerate() {
-        if !is_written_and_shared(&original, source) {
+        if !is_written(&original, source, kinds) {
             continue;
         }
         let volume = source["name"].as_str().unwrap_or_default().to_owned();

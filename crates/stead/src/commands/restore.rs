@@ -20,6 +20,7 @@ pub(crate) mod objects;
 mod owner_status;
 mod owners;
 pub mod part;
+mod read_only;
 pub mod refill;
 mod renaming;
 mod snapshots;

@@ -2,7 +2,7 @@
 
 mod adopt;
 pub(crate) mod copies;
-mod dismiss;
+pub(crate) mod dismiss;
 pub mod promote;
 pub mod rebalance;
 mod replace_claim;

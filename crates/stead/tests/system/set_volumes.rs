@@ -181,6 +181,8 @@ fn a_copy_writes_neither_to_the_files_nor_to_the_bucket_of_its_original() {
     cluster.apply(WEB);
     cluster.kubectl("-n other rollout status deployment/web").ok();
     cluster.stead("backup --volumes all.tar").ok();
+    cluster.stead("restore all.tar -n other --into-namespace storage --yes 2>&1").says("web is left out");
+    cluster.kubectl("-n storage get deployment/web").fails();
     cluster.kubectl("-n other delete deployment/web pvc/web networkpolicy/apart-from-original").ok();
     cluster.stead("restore deploy/web -n other --from all.tar --yes").ok();
     is_closed("-n other deploy/web");
@@ -197,6 +199,59 @@ fn a_copy_writes_neither_to_the_files_nor_to_the_bucket_of_its_original() {
     let backup = cluster.sh("stead backup --list --data-dir data | awk '$2 ~ /^db/ {print $2}'").ok();
     reaches(cluster, "SetRestore", "db", json!({"backup": backup.trim(), "repository": "disk"}), "Ready");
     is_closed("db-0");
+}
+
+#[test]
+fn nothing_from_a_read_only_repository_runs_open_or_on_the_network_volumes_of_its_original() {
+    let cluster = &cluster("read-only", 1);
+    let mut set = manifest(cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(1);
+    roll_out(cluster, &set);
+    let nfs = "nfs: {server: 127.0.0.1, path: /files}";
+    cluster.apply(&format!(
+        "---\n{{apiVersion: apps/v1, kind: Deployment, metadata: {{name: writer, labels: {{part: inline}}}}, spec: {{replicas: 0, \
+         selector: {{matchLabels: {{app: w}}}}, template: {{metadata: {{labels: {{app: w}}}}, spec: {{volumes: [{{name: files, {nfs}}}], \
+         containers: [{{name: main, image: 'box:1', volumeMounts: [{{name: files, mountPath: /files}}]}}]}}}}}}}}\n\
+         ---\n{{apiVersion: v1, kind: PersistentVolume, metadata: {{name: files}}, \
+         spec: {{capacity: {{storage: 1Gi}}, accessModes: [ReadWriteMany], {nfs}}}}}\n\
+         ---\n{{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: files, labels: {{part: claim}}}}, spec: {{volumeName: files, \
+         storageClassName: '', accessModes: [ReadWriteMany], resources: {{requests: {{storage: 1Gi}}}}}}}}"
+    ));
+    cluster.wait("pvc/files", "jsonpath={.status.phase}=Bound");
+    cluster.sh("echo RESTIC_PASSWORD=x > key && stead repository add disk local:$PWD/restic --credentials key --data-dir data").ok();
+    cluster.stead("backup --to disk").ok();
+    cluster.kubectl(r#"patch backuprepository disk --type merge -p '{"spec": {"access": "ReadOnly"}}'"#).ok();
+    cluster
+        .kubectl("patch backuprepository disk --type merge -p '{\"spec\": {\"secretRef\": {\"name\": \"gone\"}}}'")
+        .ok();
+    let restore =
+        |flags: &str| cluster.stead(&format!("restore local:$PWD/restic --credentials key -n default {flags}"));
+    assert!(cluster.stead("backup --to local:$PWD/restic --credentials key").fails().contains("read-only"));
+
+    cluster.kubectl("delete deployment/writer pvc/files pv/files").ok();
+    assert!(restore("-l part=inline").fails().contains("deploy/writer would write to its original's files"));
+    assert!(restore("-l part=claim").fails().contains("pvc/files would share the volume files"));
+
+    let use_host_network = |wanted: bool| {
+        let patch = json!({"spec": {"replicas": 0, "template": {"spec": {"hostNetwork": wanted}}}});
+        cluster.kubectl(&format!("patch sts db -p '{patch}'")).ok();
+    };
+    use_host_network(true);
+    cluster.kubectl("wait pod/db-0 --for delete").ok();
+    assert!(restore("--claim data-db-0 --overwrite").fails().contains("sts/db uses hostNetwork"));
+    let in_place = "restore pvc/data-db-0 --from local:$PWD/restic --credentials key --yes";
+    assert!(cluster.stead(in_place).fails().contains("sts/db uses hostNetwork"));
+    assert_eq!(cluster.kubectl("get networkpolicies -o name").ok(), "");
+    use_host_network(false);
+    restore("--claim data-db-0 --overwrite 2>&1").says("db-apart stead.local/apart-closed-");
+    cluster.stead(in_place).says("cut the pods of default/db off");
+    let run = |name: &str| {
+        cluster.kubectl(&format!(
+            r#"run {name} --image box:1 --dry-run=server --overrides '{{"spec": {{"hostNetwork": true}}}}'"#
+        ))
+    };
+    assert!(run("db-1").fails().contains("a closed copy cannot use hostNetwork"));
+    run("other").ok();
 }
 
 #[test]

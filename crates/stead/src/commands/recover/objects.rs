@@ -13,7 +13,6 @@ use stead_control::facts::volume::claim_of;
 use stead_control::facts::{cluster, list};
 use stead_control::names::{NAMESPACE, NODE, REPOSITORY, SECRET, STATEFUL_SET, VOLUME};
 use stead_json::Value;
-use stead_kinds::persistentvolume::identity::{DISMISSED, dismissed};
 use stead_kinds::persistentvolume::replicas::Replicas;
 use stead_kinds::persistentvolume::{SHARED_FROM, directory};
 use stead_planner::claims::{Claims, KINDS, claims_in};
@@ -24,8 +23,8 @@ use stead_transfer::repository::identity;
 
 use crate::commands::backup::identity::of_running;
 use crate::commands::backup::repository;
-use crate::commands::volume::copies;
 use crate::commands::volume::copies::Kind;
+use crate::commands::volume::{copies, dismiss};
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(75);
 const POLL_EVERY: Duration = Duration::from_millis(200);
@@ -127,8 +126,7 @@ impl Objects {
 
 fn is_dismissed(client: Client, copy: &copies::Data) -> Result<bool> {
     let volume = client.object(&Key::new(VOLUME, "", &copy.directory))?.unwrap_or_default();
-    let tokens = dismissed(volume["metadata"]["annotations"][DISMISSED].as_str());
-    Ok(tokens.get(&copy.node) == Some(&copy.token))
+    Ok(dismiss::tokens_in(&volume).get(&copy.node) == Some(&copy.token))
 }
 
 /// Asks these machines of the running cluster for further directories of the volumes.

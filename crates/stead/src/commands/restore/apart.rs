@@ -1,22 +1,20 @@
-//! Keeps the pods of a copy apart from its original: after `--into-namespace`, and in a cluster that only reads the
-//! original's repository.
+//! Keeps the pods of a copy apart from its original.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
 use stead_backup_format::archive::Contents;
-use stead_backup_restic::{Access, Mode};
 use stead_client::Client;
-use stead_control::names::{NETWORK_POLICY, POD, STATEFUL_SET};
+use stead_control::names::{CLAIM, CRON_JOB, NETWORK_POLICY, POD, STATEFUL_SET};
 use stead_json::{Value, json};
 use stead_kinds::networkpolicy::separation::{Party, Separation};
-use stead_planner::selection::Objects;
-use stead_planner::target;
+use stead_planner::claims::{KINDS, pod_spec};
+use stead_planner::selection::{Objects, controller, is_built_in, uses_claim};
+use stead_planner::target::Target;
 
 use super::{MANAGER, renaming};
-use crate::commands::backup::repository;
-use crate::commands::catalog::assembly::Assembly;
+use crate::commands::catalog::local;
 use crate::complain;
 use crate::terminal::confirm::Consent;
 
@@ -31,8 +29,8 @@ pub fn confirm(client: Client, original: &str, namespace: &str, consent: Consent
     let has_others = has_others(client, original, namespace)?;
     if has_others {
         complain!(
-            "stead: namespace {namespace} has pods, so only the copy's StatefulSets are kept from the original and its \
-             buckets, and no other workload; take a new namespace, or `{}`",
+            "stead: namespace {namespace} has pods, which the copy can reach, and its Deployments, DaemonSets, Jobs \
+             and bare pods are left out; take a new namespace, or `{}`",
             source.sandbox_command()
         );
     }
@@ -49,9 +47,15 @@ fn has_others(client: Client, original: &str, namespace: &str) -> Result<bool> {
     Ok(!is_apart && !client.objects_in(POD, namespace)?.is_empty())
 }
 
-/// Creates the separations for the chosen objects of a renamed backup.
-pub fn separate(client: Client, backup: &Contents, chosen: &Objects, namespace: &str) -> Result<()> {
-    let Some(original) = backup.renamed_from.as_deref() else { return Ok(()) };
+/// Which pods of a restore are kept apart from their original.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Cover {
+    Namespace,
+    Sets,
+}
+
+/// Creates the separations for the chosen objects of a backup that was renamed from `original`.
+pub fn separate(client: Client, backup: &Contents, chosen: &Objects, original: &str, namespace: &str) -> Result<Cover> {
     let mut originals = BTreeSet::from([Party::new(original, None)]);
     let mut wanted = Vec::new();
     // The original may be a copy itself, or have one beside it.
@@ -70,7 +74,8 @@ pub fn separate(client: Client, backup: &Contents, chosen: &Objects, namespace: 
         }
     }
     originals.retain(|party| party.namespace != namespace);
-    if has_others(client, original, namespace)? {
+    let cover = if has_others(client, original, namespace)? { Cover::Sets } else { Cover::Namespace };
+    if cover == Cover::Sets {
         for key in chosen.keys().filter(|key| key.kind == STATEFUL_SET) {
             if client.object(key)?.is_none() {
                 wanted.push(Separation {
@@ -83,34 +88,32 @@ pub fn separate(client: Client, backup: &Contents, chosen: &Objects, namespace: 
     } else {
         wanted.push(Separation { copy: Party::new(namespace, None), originals, is_closed: true });
     }
-    wanted.into_iter().try_for_each(|one| create(client, one)).context("keep the copy apart from the original")
+    wanted.into_iter().try_for_each(|one| create(client, one)).context("keep the copy apart from the original")?;
+    Ok(cover)
 }
 
-/// What keeps data of a repository that this cluster may only read from its original, which runs in another cluster.
-/// Data has settings too, so this also applies to an application that exists.
-pub fn closure(client: Client, assembly: &Assembly, chosen: &Objects) -> Result<Option<Separation>> {
-    let entries = assembly.origins.values().copied().chain(assembly.base);
-    let sources = Vec::from_iter(entries.filter_map(|entry| entry.repository()));
-    if sources.is_empty() {
-        return Ok(None);
+/// Fails if a workload that exists would run the data of one of these claims where no policy applies.
+pub fn require_closable<'a>(client: Client, namespace: &str, keys: impl IntoIterator<Item = &'a Key>) -> Result<()> {
+    let mut workloads = local::read(client, namespace, &KINDS)?;
+    workloads.retain(|_, object| {
+        renaming::uses_host_network(object) && controller(object).is_none_or(|owner| !is_built_in(owner))
+    });
+    for claim in keys.into_iter().filter(|key| key.kind == CLAIM) {
+        if let Some(workload) = workloads.values().find(|workload| uses_claim(workload, &claim.name)) {
+            bail!(
+                "nothing was changed, because {} uses hostNetwork, so nothing could keep the data of claim {} from its \
+                 original's buckets; remove that field, or use `stead sandbox create`",
+                Target::of(workload),
+                claim.name
+            );
+        }
     }
-    // With --credentials, the sources have neither the cluster's mode nor its spelling of the URL.
-    let is_source = |own: &Access| sources.iter().any(|one| one.url == own.url || one.id.is_some() && one.id == own.id);
-    if !repository::of_cluster(client.data_dir)?.iter().any(|own| own.mode == Mode::ReadOnly && is_source(own)) {
-        return Ok(None);
-    }
-    let target = &assembly.catalog.query.target;
-    let copy = Party::new(&target.namespace, (target.kind == target::SET).then_some(&target.name));
-    if let Some((key, _)) = chosen.iter().find(|(_, object)| renaming::uses_host_network(object)) {
-        bail!(
-            "{}/{} uses hostNetwork, so nothing could keep it from the buckets of its original; nothing was changed; run \
-             `{}`, or restore the other applications one by one",
-            key.kind,
-            key.name,
-            copy.sandbox_command()
-        );
-    }
-    Ok(Some(Separation { copy, originals: BTreeSet::new(), is_closed: true }))
+    Ok(())
+}
+
+/// Whether the object would start pods that the separation of a set does not cover. A copy's CronJobs are suspended.
+pub fn is_other_workload(kind: &str, object: &Value) -> bool {
+    is_built_in(object) && ![STATEFUL_SET, CRON_JOB].contains(&kind) && pod_spec(object)["containers"].is_array()
 }
 
 pub fn create(client: Client, mut separation: Separation) -> Result<()> {

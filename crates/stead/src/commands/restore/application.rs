@@ -19,13 +19,12 @@ use stead_planner::claims::{key_of, name_of, part_of};
 use stead_planner::selection::{self, Objects, fresh};
 use stead_planner::target::Target;
 
-use super::apart;
 use super::coordination::{self, Outdated};
 use super::directories::Directories;
 use super::in_place::{Filling, InPlace};
 use super::owner_status::{self, OwnerStatus};
 use super::part::Part;
-use super::{MANAGER, addresses, arguments, creation};
+use super::{MANAGER, addresses, apart, arguments, creation, read_only};
 use crate::commands::catalog::assembly::Assembly;
 use crate::commands::catalog::entry::{Entry, Holder};
 use crate::commands::catalog::{Catalog, Query, notes};
@@ -136,7 +135,7 @@ impl<'a> Work<'a> {
         let outdated = coordination::find(client, &assembly, &emptied, &mut in_place.coordination)?;
         let namespace = &catalog.query.target.namespace;
         let chosen = selection::select(&assembly.contents.objects, namespace, &LabelSelector::EVERYTHING).chosen;
-        let closure = apart::closure(client, &assembly, &chosen)?;
+        let closure = read_only::closure(client, &assembly, &chosen)?;
         let mut work = Work {
             closure,
             assembly,
@@ -149,7 +148,7 @@ impl<'a> Work<'a> {
             steps: Vec::new(),
             remarks,
         };
-        work.compare_objects(client)?;
+        work.compare_objects(client, chosen)?;
         work.list_steps();
         work.remarks.extend(addresses::plan(client, work.old_addresses(), &work.in_place.pods()?)?.refusals);
         if work.assembly.plan.sources.is_empty() && (work.missing.is_empty() || !work.assembly.claims.is_empty()) {
@@ -165,7 +164,7 @@ impl<'a> Work<'a> {
     }
 
     /// Finds the objects that are missing, and those that no longer fit the data.
-    fn compare_objects(&mut self, client: Client) -> Result<()> {
+    fn compare_objects(&mut self, client: Client, chosen: Objects) -> Result<()> {
         let namespace = &self.assembly.catalog.query.target.namespace;
         let release = |secret: &Value| {
             let labels = &secret["metadata"]["labels"];
@@ -174,7 +173,7 @@ impl<'a> Work<'a> {
         // The history of an earlier installation must not get into that of today's.
         let installed: Vec<Value> = client.objects_in(SECRET, namespace)?.iter().filter_map(release).collect();
         let objects = &self.assembly.contents.objects;
-        for (key, old) in selection::select(objects, namespace, &LabelSelector::EVERYTHING).chosen {
+        for (key, old) in chosen {
             if selection::reason_to_leave_out(key.kind, &old).is_some()
                 || release(&old).is_some_and(|name| installed.contains(&name))
             {

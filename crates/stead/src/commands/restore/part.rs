@@ -22,11 +22,12 @@ use stead_planner::definitions;
 use stead_planner::selection::{self, Objects, Selection, fresh, is_copy};
 use stead_planner::target::Target;
 
+use super::apart::Cover;
 use super::claims::{self, Source};
 use super::creation::CREATED;
 use super::directories::Directories;
 use super::owners::Owners;
-use super::{MANAGER, accounts, addresses, apart, creation, renaming, snapshots};
+use super::{MANAGER, accounts, addresses, apart, creation, read_only, renaming, snapshots};
 use crate::commands::backup::repository;
 use crate::commands::catalog::{Catalog, Query};
 use crate::commands::volume::copies;
@@ -66,10 +67,11 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
             let assembly = catalog.assemble();
             assembly.announce();
             let contents = renamed(&assembly.contents);
+            let part = select(&contents)?;
             if namespace == original {
-                closure = apart::closure(client, &assembly, &select(&contents)?.objects)?;
+                closure = read_only::closure(client, &assembly, &part.objects)?;
             }
-            directories.fetch(&assembly, &contents.manifest, &needed(&contents)?)?;
+            directories.fetch(&assembly, &contents.manifest, &part.needed_directories(&contents)?)?;
             (contents, None)
         }
         None => {
@@ -106,7 +108,7 @@ pub struct Part<'a> {
     objects: Objects,
     derived: Vec<Key>,
     sources: BTreeMap<Key, Result<Source>>,
-    /// See [`apart::closure`].
+    /// See [`read_only::closure`].
     pub closure: Option<Separation>,
 }
 
@@ -203,8 +205,9 @@ impl<'a> Part<'a> {
         let owners = Owners::new(self.client, backup);
         let create = |key: &Key, object: &Value| self.create_one(backup, directories, &owners, key, object).map(Some);
         let mut lacking: usize = FIRST.iter().map(|first| self.for_each(|kind, _| kind == *first, create)).sum();
-        if backup.renamed_from.is_some() {
-            apart::separate(self.client, backup, &self.objects, namespace)?;
+        let mut cover = Cover::Namespace;
+        if let Some(original) = &backup.renamed_from {
+            cover = apart::separate(self.client, backup, &self.objects, original, namespace)?;
         } else {
             lacking += self.for_each(apart::is_separation, create);
             let restored = self.objects.iter().filter(|(key, object)| apart::is_separation(key.kind, object));
@@ -241,7 +244,14 @@ impl<'a> Part<'a> {
         let mut others: Vec<_> = self.objects.iter().filter(|(key, object)| is_other(key.kind, object)).collect();
         // An operator that misses a Service makes another, with a new address.
         others.sort_by_key(|(key, _)| (key.kind != SERVICE, depths[key]));
-        refused += report(others, create);
+        refused += report(others, |key, object| {
+            if cover == Cover::Sets && apart::is_other_workload(key.kind, object) {
+                return Ok(Some(
+                    "is left out: in a namespace with pods, nothing would keep it from the original".into(),
+                ));
+            }
+            create(key, object)
+        });
         refused += report(backup.objects.iter().filter(|(key, _)| *key.namespace == *namespace), |key, object| {
             Ok(owners.adopt(key, object)?.then(|| "lacks an owner that it had, which does not exist".into()))
         });

@@ -19,6 +19,7 @@ use stead_transfer_io::session::Session;
 
 use super::claim_data::{ClaimData, Reader};
 use super::claims::volume_key;
+use super::{apart, read_only};
 use crate::commands::backup;
 use crate::commands::backup::repository::during;
 use crate::commands::catalog::local::Snapshot;
@@ -49,7 +50,15 @@ pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
         data.time = None;
     }
     receiver.require_fit(client, &data)?;
-    receiver.refill(client, receiver.fetch(client, data)?, asked.overwrite)?;
+    let closure = match &data.reader {
+        Reader::Repository { access, .. } => read_only::closure_of_claim(client, access, &target)?,
+        _ => None,
+    };
+    let fetched = receiver.fetch(client, data)?;
+    if let Some(closure) = closure {
+        apart::create(client, closure)?;
+    }
+    receiver.refill(client, fetched, asked.overwrite)?;
     complain!("{} has the data of the backup", receiver.shown());
     notes::spread(client, asked.credentials.as_deref())
 }

@@ -14,7 +14,7 @@ use stead_control::names::{
 };
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
-use stead_kinds::pod::confinement::written_shared_volume;
+use stead_kinds::pod::confinement::{SHARED_VOLUMES, written_volume};
 use stead_planner::selection::is_schedule;
 
 use super::claims::PROVISIONED_BY;
@@ -132,7 +132,7 @@ pub fn reason_to_leave_out(kind: &str, object: &Value) -> Option<&'static str> {
         Some("it could take the original's requests")
     } else if uses_host_network(object) {
         Some("its pods could take the original's ports on their machines")
-    } else if pods().any(|pod| written_shared_volume(pod).is_some()) {
+    } else if pods().any(|pod| written_volume(pod, SHARED_VOLUMES).is_some()) {
         Some("its pods could write to the original's files, in a hostPath or nfs volume; apply it with another path")
     } else {
         None

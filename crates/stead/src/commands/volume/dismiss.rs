@@ -61,7 +61,7 @@ pub fn run(asked: &Dismiss) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn tokens_in(volume: &Value) -> BTreeMap<String, String> {
+pub fn tokens_in(volume: &Value) -> BTreeMap<String, String> {
     identity::dismissed(volume["metadata"]["annotations"][DISMISSED].as_str())
 }
 

@@ -10,7 +10,7 @@ use stead_api::{KindName, Object};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::networkpolicy::separation::{Party, Separation};
-use stead_kinds::pod::confinement::{Substitute, protect_shared_volumes};
+use stead_kinds::pod::confinement::{NETWORK_VOLUMES, SHARED_VOLUMES, Substitute, protect_shared_volumes};
 use stead_kinds::stead::repository::{Mode, RepositorySpec};
 use stead_kinds::stead::set_backup::SetBackup;
 use stead_kinds::stead::set_restore::RestoreSpec;
@@ -55,11 +55,14 @@ pub fn prepare(
             source.sandbox_command()
         ));
     }
-    if source != copy {
-        let pod = &mut spec["template"]["spec"];
-        for substitute in protect_shared_volumes(pod, &format!(".copy.{namespace}.{}", restore.key.name)) {
+    let pod = &mut spec["template"]["spec"];
+    if source != copy || is_from_other_cluster(view, asked) {
+        let kinds = if source == copy { NETWORK_VOLUMES } else { SHARED_VOLUMES };
+        for substitute in protect_shared_volumes(pod, kinds, &format!(".copy.{namespace}.{}", restore.key.name)) {
             plan.note(Note::warning(&restore.key, "SharedVolume", describe(&substitute)));
         }
+    }
+    if source != copy {
         plan.note(Note::normal(&restore.key, "KeptApart", source.warning()));
         if source.namespace == namespace {
             create(view, restore, SERVICE_ACCOUNT, own_account(view, restore, backup, pod), plan)?;
