@@ -121,3 +121,12 @@ pub fn twin_refusal(node: &str) -> String {
 pub fn is_fenced(node: &Object) -> bool {
     node.view::<Node>().spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == FENCED)
 }
+
+/// Why a machine cannot join under this name, and what to do.
+pub fn name_is_taken(name: &str) -> String {
+    format!(
+        "the cluster has a node {name} already: choose another --node-name, or delete that node; if this is that machine \
+         and it still has its volumes, run `kubectl delete node {name}` and join again, which loses nothing; if its \
+         volumes are lost, run `stead recover --lost {name}` on a server"
+    )
+}

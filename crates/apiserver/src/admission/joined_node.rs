@@ -3,7 +3,7 @@
 
 use stead_api::{Request, Status};
 use stead_json::Value;
-use stead_kinds::machine::{CERTIFIED_SINCE, JOINED, JOINED_GROUP, SERVER, has_joined};
+use stead_kinds::machine::{CERTIFIED_SINCE, JOINED, JOINED_GROUP, SERVER, has_joined, name_is_taken};
 
 use super::certificates;
 use crate::Context;
@@ -26,10 +26,7 @@ pub(super) fn restrict(ctx: &Context, request: &Request, pending: &PendingWrite)
         && let Some(name) = asked.common_name.strip_prefix("system:node:")
         && ctx.store.snapshot().find("nodes", "", name).is_some_and(|node| has_joined(node))
     {
-        let why = format!(
-            "the cluster has a node {name} already: choose another --node-name, or delete that node; if this is that machine and it still has its volumes, run `kubectl delete node {name}` and join again, which loses nothing; if its volumes are lost, run `stead recover --lost {name}` on a server"
-        );
-        return Err(Status::new(403, "Forbidden", why));
+        return Err(Status::new(403, "Forbidden", name_is_taken(name)));
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use stead_api::{Cidr, Object, Request, Resource, Status, Verb};
 use stead_json::{Value, json};
-use stead_kinds::machine::{CERTIFIED_SINCE, JOINED, SERVES_INGRESSES, SHARES_IMAGES, has_joined};
+use stead_kinds::machine::{CERTIFIED_SINCE, JOINED, SERVES_INGRESSES, SHARES_IMAGES, has_joined, name_is_taken};
 use stead_store::Snapshot;
 
 use crate::Server;
@@ -106,13 +106,7 @@ pub fn check_own_nodes(server: &Server, config: &Config) -> anyhow::Result<()> {
 
 pub(crate) fn check_name_is_free(snapshot: &Snapshot, name: &str) -> Result<(), Status> {
     if snapshot.find("nodes", "", name).is_some() {
-        return Err(Status::new(
-            409,
-            "AlreadyExists",
-            format!(
-                "the cluster has a node {name} already: choose another --node-name, or delete that node; if this is that machine and it still has its volumes, run `kubectl delete node {name}` and join again, which loses nothing; if its volumes are lost, run `stead recover --lost {name}` on a server"
-            ),
-        ));
+        return Err(Status::new(409, "AlreadyExists", name_is_taken(name)));
     }
     Ok(())
 }

@@ -38,7 +38,7 @@ pub fn reconcile(view: &View, claim: &Arc<Object>) -> Plan {
                 }
                 None => plan.update(CLAIM, finalizers::without(claim, PROTECTION)),
             }
-        } else if matching::is_bound(claim) && directory::volume_of(view, claim).is_none() {
+        } else if matching::is_bound(claim) && view.get(VOLUME, "", &volume_name(claim).unwrap_or_default()).is_none() {
             keep(view, claim, &mut plan);
         }
         return plan;
