@@ -120,10 +120,13 @@ impl Separation {
     pub fn closure_notice(&self) -> String {
         format!(
             "the copy cannot connect to other namespaces or outside addresses, where its original may have a bucket; \
-             once it has settings of its own, `kubectl -n {} annotate networkpolicy {} {APART_CLOSED}-` allows that",
-            self.copy.namespace,
-            self.key().name
+             once it has settings of its own, `{}` allows that",
+            self.opening_command()
         )
+    }
+
+    pub fn opening_command(&self) -> String {
+        format!("kubectl -n {} annotate networkpolicy {} {APART_CLOSED}-", self.copy.namespace, self.key().name)
     }
 
     /// Whether it refuses connections from one pod to another.

@@ -17,6 +17,7 @@ use stead_client::Client;
 use stead_client::routes::status::{Machine, RetainedBackup, RunningServer, Status};
 use stead_io::etcd_status::lack_of_spare;
 use stead_json::Value;
+use stead_kinds::networkpolicy::separation::Separation;
 
 use self::ordinals::Ordinal;
 use super::pause;
@@ -211,11 +212,29 @@ fn picture(asked: &flags::Status) -> Result<Picture> {
     lines.extend(volumes::status_lines(&volumes::of_claims(data_dir)?, &nodes));
     lines.extend(safety::lines(&client.safety()?.items, SUBJECTS_SHOWN_MAX));
     lines.extend(backup_lines(&own));
+    lines.extend(closed_copies(client)?.iter().map(|text| format!("copy      {text}")));
     // The lines of the schedules have told these.
     let told: Vec<&str> = own.backups.iter().filter_map(|one| one.trouble.as_deref()).collect();
     findings.retain(|one| !one.kind.contains("Backup") || !told.iter().any(|why| one.what.ends_with(why)));
     lines.extend(super::why::sentences(&findings).iter().map(|line| format!("problem   {line}")));
     Ok(Picture::new(lines, &own, finding_count))
+}
+
+/// A copy that has become the real application would fail to archive its data, and nothing else would say why.
+fn closed_copies(client: Client) -> Result<Vec<String>> {
+    let policies = client.get("/apis/networking.k8s.io/v1/networkpolicies?resourceVersion=0")?;
+    let mut lines = Vec::new();
+    for policy in stead_control::facts::list(&policies["items"]) {
+        let namespace = policy["metadata"]["namespace"].as_str().unwrap_or_default();
+        if let Some(separation) = Separation::of_value(namespace, policy).filter(|one| one.is_closed) {
+            let command = separation.opening_command();
+            lines.push(format!(
+                "{} is closed to other namespaces and the outside; `{command}` opens it",
+                separation.copy
+            ));
+        }
+    }
+    Ok(lines)
 }
 
 /// The members of etcd, the floating addresses, and what else the server has to say.

@@ -166,6 +166,7 @@ fn a_copy_writes_neither_to_the_files_nor_to_the_bucket_of_its_original() {
     };
     outside.iter().for_each(|to| cluster.eventually(&connect("db-0", to)));
     is_closed("copy-0");
+    cluster.stead("status").says("default/copy is closed");
     cluster.kubectl("annotate networkpolicy copy-apart stead.local/apart-closed-").ok();
     outside.iter().for_each(|to| cluster.eventually(&connect("copy-0", to)));
 

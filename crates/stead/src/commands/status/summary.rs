@@ -49,6 +49,7 @@ pub(super) fn picture(client: Client, own: &Status, width: usize) -> Result<Pict
         }
     }
     notes.extend(claims_by_state.iter().map(|(state, claims)| format!("claim {}: {state}", claims.join(", "))));
+    notes.extend(super::closed_copies(client)?.iter().map(|text| format!("the copy {text}")));
     let subjects = client.safety()?.items;
     notes.extend(first_backups(own, &subjects));
     let steps =
