@@ -101,7 +101,7 @@ pub struct AddRepository {
 /// Rules that take the place of those which the schedules have recorded.
 #[derive(Clone, Debug, PartialEq, Args)]
 pub struct Rules {
-    /// In place of the schedules' rules, keep the last N backups of each schedule
+    /// In place of the recorded rules, keep the last N of each schedule, and of `stead backup --to`
     #[arg(long, value_name = "N")]
     pub keep: Option<NonZeroUsize>,
     /// Or keep the last backup of this many days

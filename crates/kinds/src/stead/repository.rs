@@ -47,6 +47,14 @@ impl RepositorySpec {
     }
 }
 
+impl BackupRepository {
+    /// Whether it stands for this storage. One that has never opened has no id.
+    pub fn is_at(&self, url: &str, id: Option<&str>) -> bool {
+        self.spec.url.trim_end_matches('/') == url.trim_end_matches('/')
+            || id.is_some() && self.status.id.as_deref() == id
+    }
+}
+
 /// What a cluster may do in a repository.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -298,9 +298,7 @@ fn check_repository(client: Client, name: &str, namespace: &str) -> Result<()> {
     }
     // The server is left to judge a spec of a later release.
     let Ok(spec) = RepositorySpec::of_value(&repository) else { return Ok(()) };
-    ensure!(
-        spec.is_for(namespace) && spec.access != Mode::ReadOnly,
-        "the repository {name} takes no backups of {namespace}"
-    );
+    ensure!(spec.access != Mode::ReadOnly, "the repository {name} takes no backups, because it has `access: ReadOnly`");
+    ensure!(spec.is_for(namespace), "the repository {name} takes no backups of {namespace}");
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
-use stead_backup_restic::{Access, Run, Spelling, unquoted};
+use stead_backup_restic::{Access, Mode, Run, Spelling, unquoted};
 use stead_cli::flags::{AddRepository, Backup, Repositories, Rules};
 use stead_client::Client;
 use stead_control::names::{NODE, REPOSITORY, SECRET};
@@ -15,10 +15,10 @@ use stead_kinds::machine::{JOINED, TRANSFERS_DATA};
 use stead_kinds::stead::repository::{BackupRepository, RepositorySpec, RepositoryStatus, SecretReference};
 
 use super::backup;
-use super::backup::repository::{ask_to_reopen, during, read_settings};
-use crate::tell;
+use super::backup::repository::{ask_to_reopen, declared_modes, during, read_settings};
 use crate::terminal::confirm::Consent;
 use crate::terminal::table::Table;
+use crate::{complain, tell};
 
 const MANAGER: &str = "stead-repository";
 const PASSWORD: &str = "RESTIC_PASSWORD";
@@ -84,8 +84,16 @@ fn add(asked: &AddRepository) -> Result<()> {
             let password = format!("{:016x}{:016x}", stead_io::random::number()?, stead_io::random::number()?);
             keys.insert(PASSWORD.into(), drawn.insert(password).clone());
         }
-        Access::new(url, &keys, Spelling::EnvFile)?;
-        let spec = RepositorySpec { url: url.clone(), ..RepositorySpec::default() };
+        let modes = declared_modes(client, &Access::new(url, &keys, Spelling::EnvFile)?)?;
+        // A second name must not lift what the administrator has ruled out under the first.
+        let access =
+            if modes.contains(&Mode::ReadWrite) { Mode::ReadWrite } else { modes.first().copied().unwrap_or_default() };
+        if access != Mode::ReadWrite {
+            complain!(
+                "stead: the cluster has this repository with `access: {access:?}` already, so {name} gets that too"
+            );
+        }
+        let spec = RepositorySpec { url: url.clone(), access, ..RepositorySpec::default() };
         let hint = if drawn.is_some() { " (one that exists needs its RESTIC_PASSWORD)" } else { "" };
         create(client, name, spec, &keys).with_context(|| format!("{name} was not added{hint}"))?
     };

@@ -17,7 +17,7 @@ use stead_client::Client;
 use stead_client::routes::status::{Machine, RetainedBackup, RunningServer, Status};
 use stead_io::etcd_status::lack_of_spare;
 use stead_json::Value;
-use stead_kinds::networkpolicy::separation::Separation;
+use stead_kinds::networkpolicy::separation::{Party, Separation};
 
 use self::ordinals::Ordinal;
 use super::pause;
@@ -223,16 +223,17 @@ fn picture(asked: &flags::Status) -> Result<Picture> {
 /// A copy that has become the real application would fail to archive its data, and nothing else would say why.
 fn closed_copies(client: Client) -> Result<Vec<String>> {
     let policies = client.get("/apis/networking.k8s.io/v1/networkpolicies?resourceVersion=0")?;
-    let mut lines = Vec::new();
+    let mut closed = Vec::new();
     for policy in stead_control::facts::list(&policies["items"]) {
         let namespace = policy["metadata"]["namespace"].as_str().unwrap_or_default();
-        if let Some(separation) = Separation::of_value(namespace, policy).filter(|one| one.is_closed) {
-            let command = separation.opening_command();
-            lines.push(format!(
-                "{} is closed to other namespaces and the outside; `{command}` opens it",
-                separation.copy
-            ));
-        }
+        closed.extend(Separation::of_value(namespace, policy).filter(|one| one.is_closed));
+    }
+    let mut lines = Vec::new();
+    for Separation { copy, .. } in &closed {
+        let whole = Party::new(&copy.namespace, None);
+        let covering = closed.iter().filter(|one| one.copy == *copy || one.copy == whole);
+        let command = Vec::from_iter(covering.map(Separation::opening_command)).join(" && ");
+        lines.push(format!("{copy} is closed to other namespaces and the outside; `{command}` opens it"));
     }
     Ok(lines)
 }

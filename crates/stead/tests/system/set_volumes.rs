@@ -198,7 +198,10 @@ fn a_copy_writes_neither_to_the_files_nor_to_the_bucket_of_its_original() {
     is_closed("db-0");
     lose().ok();
     let backup = cluster.sh("stead backup --list --data-dir data | awk '$2 ~ /^db/ {print $2}'").ok();
-    reaches(cluster, "SetRestore", "db", json!({"backup": backup.trim(), "repository": "disk"}), "Ready");
+    let mut writable: serde_json::Value = cluster.value("backuprepository disk", "{.spec}").parse().unwrap();
+    writable["access"] = json!("ReadWrite");
+    reaches(cluster, "BackupRepository", "writable", writable, "Ready");
+    reaches(cluster, "SetRestore", "db", json!({"backup": backup.trim(), "repository": "writable"}), "Ready");
     is_closed("db-0");
 }
 
@@ -218,6 +221,14 @@ fn nothing_from_a_read_only_repository_runs_open_or_on_the_network_volumes_of_it
          ---\n{{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: files, labels: {{part: claim}}}}, spec: {{volumeName: files, \
          storageClassName: '', accessModes: [ReadWriteMany], resources: {{requests: {{storage: 1Gi}}}}}}}}"
     ));
+    cluster.apply(
+        "---\n{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: nas}, provisioner: example.com/nas, \
+         parameters: {share: /files}}\n\
+         ---\n{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: later, labels: {part: class}}, \
+         spec: {storageClassName: nas, accessModes: [ReadWriteMany], resources: {requests: {storage: 1Gi}}}}\n\
+         ---\n{apiVersion: stead.local/v1, kind: SetBackup, metadata: {name: nightly, labels: {part: schedule}}, \
+         spec: {statefulSet: db, repository: disk, schedule: '@every 99h'}}",
+    );
     cluster.wait("pvc/files", "jsonpath={.status.phase}=Bound");
     cluster.sh("echo RESTIC_PASSWORD=x > key && stead repository add disk local:$PWD/restic --credentials key --data-dir data").ok();
     cluster.stead("backup --to disk").ok();
@@ -229,7 +240,15 @@ fn nothing_from_a_read_only_repository_runs_open_or_on_the_network_volumes_of_it
         |flags: &str| cluster.stead(&format!("restore local:$PWD/restic --credentials key -n default {flags}"));
     assert!(cluster.stead("backup --to local:$PWD/restic --credentials key").fails().contains("read-only"));
 
-    cluster.kubectl("delete deployment/writer pvc/files pv/files").ok();
+    cluster.stead("repository add again local:$PWD/restic/ --credentials key").ok();
+    assert_eq!(cluster.value("backuprepository again", "{.spec.access}"), "ReadOnly");
+    cluster
+        .kubectl(
+            "delete backuprepository/again deployment/writer pvc/files pv/files pvc/later sc/nas setbackup/nightly",
+        )
+        .ok();
+    assert!(restore("-l part=class").fails().contains("storageclass/nas would put new volumes"));
+    assert!(restore("-l part=class --into-namespace copy").fails().contains("storageclass/nas"));
     assert!(restore("-l part=inline").fails().contains("deploy/writer would write to its original's files"));
     assert!(restore("-l part=claim").fails().contains("pvc/files would share the volume files"));
 
@@ -253,6 +272,8 @@ fn nothing_from_a_read_only_repository_runs_open_or_on_the_network_volumes_of_it
     };
     assert!(run("db-1").fails().contains("a closed copy cannot use hostNetwork"));
     run("other").ok();
+    restore("-l part=schedule 2>&1 || true").says("schedule nightly is left out");
+    cluster.kubectl("get setbackup nightly").fails();
 }
 
 #[test]

@@ -18,7 +18,7 @@ use stead_control::names::REPOSITORY;
 use stead_io::channel::Watcher;
 use stead_json::{Value, json};
 use stead_kinds::patch;
-use stead_kinds::stead::repository::{RepositorySpec, RepositoryStatus};
+use stead_kinds::stead::repository::{BackupRepository, RepositoryStatus};
 use stead_transfer::manifest::Gap;
 use stead_transfer::protocol::{Answer, ClusterBackup, Order, unexpected};
 use stead_transfer_io::session::Session;
@@ -62,18 +62,29 @@ pub fn of_cluster(data_dir: &Path) -> Result<Vec<Access>> {
     Ok(all)
 }
 
-/// The mode that a BackupRepository of the cluster gives this repository, even one whose Secret is missing.
-pub fn declared_mode(client: Client, access: &Access) -> Result<Option<Mode>> {
+/// The modes that the cluster's BackupRepositories give this storage, even those whose Secret is missing.
+pub fn declared_modes(client: Client, access: &Access) -> Result<Vec<Mode>> {
     let mut modes = Vec::new();
     for object in client.objects(REPOSITORY, "")? {
-        let spec = RepositorySpec::of_value(&object)?;
-        let has_same_id = access.id.is_some() && RepositoryStatus::of_value(&object).id == access.id;
-        if has_same_id || spec.url.trim_end_matches('/') == access.url.trim_end_matches('/') {
-            modes.push(spec.access);
+        let repository = BackupRepository::of_value(&object)?;
+        if repository.is_at(&access.url, access.id.as_deref()) {
+            modes.push(repository.spec.access);
         }
     }
-    Ok([Mode::ReadOnly, Mode::AppendOnly, Mode::ReadWrite].into_iter().find(|mode| modes.contains(mode)))
+    Ok(modes)
 }
+
+/// The cluster may not write to the repository with this URL.
+#[derive(Debug)]
+pub struct ReadOnly(String);
+
+impl std::fmt::Display for ReadOnly {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} is read-only for this cluster", self.0)
+    }
+}
+
+impl std::error::Error for ReadOnly {}
 
 fn read_text(file: &Path) -> Result<String> {
     let mut text = String::new();
@@ -135,10 +146,11 @@ pub fn write(asked: &Flags, url: &str) -> Result<()> {
     let is_new = !stead_backup_format::schedules::has_succeeded(&asked.cluster.data_dir, url);
     let (mut access, _) = open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), is_new)?;
     // Credentials on the command line bring no mode.
-    if access.mode == Mode::ReadWrite {
-        access.mode = declared_mode(Client::new(&asked.cluster.data_dir), &access)?.unwrap_or_default();
+    let modes = declared_modes(Client::new(&asked.cluster.data_dir), &access)?;
+    if access.mode == Mode::ReadWrite && !modes.is_empty() && !modes.contains(&Mode::ReadWrite) {
+        access.mode = if modes.contains(&Mode::AppendOnly) { Mode::AppendOnly } else { Mode::ReadOnly };
     }
-    ensure!(access.mode != Mode::ReadOnly, "{url} is read-only for this cluster");
+    ensure!(access.mode != Mode::ReadOnly, ReadOnly(url.into()));
     let retention = retention_of(asked);
     if retention.is_some() && access.mode == Mode::AppendOnly {
         complain!(
@@ -264,10 +276,9 @@ pub fn prune(asked: &Flags, url: &str, consent: Option<Consent>) -> Result<()> {
 
 pub fn forget(asked: &Flags, url: &str, id: &str, consent: Consent) -> Result<()> {
     let (access, backups) = open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), false)?;
-    let backup = backups
-        .iter()
-        .find(|backup| backup.id == id)
-        .with_context(|| format!("{url} has no backup with the id {id}; `stead backups` shows them"))?;
+    let backup = backups.iter().find(|backup| backup.id == id).with_context(|| {
+        format!("{url} has no backup with the id {id}; `stead backups` shows each id beside its name")
+    })?;
     ensure!(
         consent.ask(&format!("Remove {} of {:.0}?", backup.name, backup.time))?,
         "nothing was removed; --yes agrees"

@@ -17,6 +17,7 @@ use stead_backup_format::schedules;
 use stead_cli::flags::Backup;
 
 use super::hook_failure::HookFailure;
+use super::repository::ReadOnly;
 use crate::complain;
 
 const BEGIN: &str = "stead-";
@@ -41,6 +42,11 @@ pub fn repeat(asked: &Backup, place: &str, write: impl Fn() -> Result<()>) -> Re
 }
 
 fn record(asked: &Backup, place: &str, outcome: Result<()>) -> Result<()> {
+    // Nobody counts on a place that has never taken a backup, and is not meant to.
+    let is_refused = outcome.as_ref().is_err_and(|error| error.is::<ReadOnly>());
+    if is_refused && !schedules::has_succeeded(&asked.cluster.data_dir, place) {
+        return outcome;
+    }
     let trouble = outcome.as_ref().err().map(|error| stead_host::error_text(&**error));
     let is_written = outcome.as_ref().err().is_none_or(|error| error.is::<HookFailure>());
     let success = is_written.then(Timestamp::now);

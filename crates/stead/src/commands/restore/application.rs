@@ -134,8 +134,11 @@ impl<'a> Work<'a> {
         let statuses = owner_status::find(client, &existing, &mut in_place.owner_statuses)?;
         let outdated = coordination::find(client, &assembly, &emptied, &mut in_place.coordination)?;
         let namespace = &catalog.query.target.namespace;
-        let chosen = selection::select(&assembly.contents.objects, namespace, &LabelSelector::EVERYTHING).chosen;
+        let mut chosen = selection::select(&assembly.contents.objects, namespace, &LabelSelector::EVERYTHING).chosen;
         let closure = read_only::closure(client, &assembly, &chosen)?;
+        if closure.is_some() {
+            remarks.extend(read_only::leave_out_schedules(&mut chosen));
+        }
         let mut work = Work {
             closure,
             assembly,

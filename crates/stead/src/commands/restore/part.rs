@@ -13,7 +13,9 @@ use stead_backup_format::manifest;
 use stead_backup_format::static_volumes::StaticVolumes;
 use stead_cli::flags::Restore;
 use stead_client::Client;
-use stead_control::names::{CLAIM, CONFIG_MAP, EVENT, NAMESPACE, SECRET, SERVICE, SERVICE_ACCOUNT, STATEFUL_SET};
+use stead_control::names::{
+    CLAIM, CONFIG_MAP, EVENT, NAMESPACE, SECRET, SERVICE, SERVICE_ACCOUNT, SET_BACKUP, STATEFUL_SET,
+};
 use stead_json::{Value, json};
 use stead_kinds::networkpolicy::separation::Separation;
 use stead_kinds::statefulset::addresses::Addresses;
@@ -70,6 +72,8 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
             let part = select(&contents)?;
             if namespace == original {
                 closure = read_only::closure(client, &assembly, &part.objects)?;
+            } else {
+                read_only::check_renamed(client, &assembly, &part.objects)?;
             }
             directories.fetch(&assembly, &contents.manifest, &part.needed_directories(&contents)?)?;
             (contents, None)
@@ -91,7 +95,10 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
     let turn = File::open(client.data_dir.join(stead_client::RUN))?;
     turn.lock()?;
     // Reading may have taken hours.
-    let part = Part { closure, ..select(&backup)? };
+    let mut part = Part { closure, ..select(&backup)? };
+    if part.closure.is_some() {
+        read_only::leave_out_schedules(&mut part.objects).iter().for_each(|remark| complain!("stead: {remark}"));
+    }
     directories.delete_leftovers()?;
     statics.map_or(Ok(()), StaticVolumes::finish)?;
     part.create(&backup, &directories, namespace).inspect_err(|_| drop(directories.delete_leftovers()))?;
@@ -242,8 +249,8 @@ impl<'a> Part<'a> {
             !FIRST.contains(&kind) && kind != CLAIM && !is_copy(kind, object) && !apart::is_separation(kind, object)
         };
         let mut others: Vec<_> = self.objects.iter().filter(|(key, object)| is_other(key.kind, object)).collect();
-        // An operator that misses a Service makes another, with a new address.
-        others.sort_by_key(|(key, _)| (key.kind != SERVICE, depths[key]));
+        // An operator that misses a Service makes another, with a new address. A schedule reports a missing workload.
+        others.sort_by_key(|(key, _)| (key.kind != SERVICE, key.kind == SET_BACKUP, depths[key]));
         refused += report(others, |key, object| {
             if cover == Cover::Sets && apart::is_other_workload(key.kind, object) {
                 return Ok(Some(

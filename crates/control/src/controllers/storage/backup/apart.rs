@@ -11,7 +11,7 @@ use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::networkpolicy::separation::{Party, Separation};
 use stead_kinds::pod::confinement::{NETWORK_VOLUMES, SHARED_VOLUMES, Substitute, protect_shared_volumes};
-use stead_kinds::stead::repository::{Mode, RepositorySpec};
+use stead_kinds::stead::repository::{BackupRepository, Mode};
 use stead_kinds::stead::set_backup::SetBackup;
 use stead_kinds::stead::set_restore::RestoreSpec;
 
@@ -92,10 +92,12 @@ fn describe(substitute: &Substitute) -> String {
     }
 }
 
-/// A cluster that may only read a repository is not the one whose applications it has.
+/// A cluster that may only read a repository, under any of its names, is not the one whose applications it has.
 fn is_from_other_cluster(view: &View, asked: &RestoreSpec) -> bool {
-    let repository = asked.repository.as_ref().and_then(|name| view.get(REPOSITORY, "", name));
-    repository.is_some_and(|one| RepositorySpec::of(one).is_ok_and(|spec| spec.access == Mode::ReadOnly))
+    let named = asked.repository.as_ref().and_then(|name| view.get(REPOSITORY, "", name));
+    let Some(Ok(named)) = named.map(|object| BackupRepository::of(object)) else { return false };
+    let mut all = view.list(REPOSITORY, "").filter_map(|object| BackupRepository::of(object).ok());
+    all.any(|one| one.spec.access == Mode::ReadOnly && one.is_at(&named.spec.url, named.status.id.as_deref()))
 }
 
 /// Gives the pods an account that pulls the same images as the original's, and returns it.
