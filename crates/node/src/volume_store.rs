@@ -32,7 +32,11 @@ pub struct Expected {
     /// The failovers of a replicated volume are counted in its object.
     pub least_generation: u64,
     pub recorded: Option<Identity>,
+    /// Whether the record is that of a copy on another node, as at the start of an adoption.
+    pub is_recorded_elsewhere: bool,
     pub in_use_until: Option<Timestamp>,
+    /// See `Record::given_up`.
+    pub given_up: Vec<String>,
     pub opening: Opening,
     /// Whether an administrator has chosen the copy on this node.
     pub is_adopted: bool,
@@ -307,6 +311,12 @@ pub trait VolumeStore {
 
     /// Gives a volume of this node its first identity, keeps its owner up to date, and opens it when that is allowed.
     fn update(&mut self, name: &str, expected: &Expected) -> Result<()> {
+        // A restored copy is what the administrator has asked for.
+        if let Some(own) = self.identity(name)?.filter(|own| own.is_whole() && !own.is_given_up)
+            && expected.given_up.contains(&own.token)
+        {
+            self.give_up(name, &own.token)?;
+        }
         self.settle_doubt(name, expected)?;
         let is_foreign = expected.is_released && !self.belongs_to(name, &expected.uid)?;
         if is_foreign || !self.has_directory(name)? || self.doubt(name)?.is_some() {
@@ -315,9 +325,12 @@ pub trait VolumeStore {
         if expected.is_adopted
             && let Some(copy) = self.find(name)?.filter(Identity::is_open)
             && let Some(recorded) = expected.recorded.as_ref().filter(|recorded| !recorded.token.is_empty())
-            && matches!(compare(&copy, recorded).age, Age::Older | Age::Unknown)
         {
-            self.continue_with(name, copy, recorded, true)?;
+            let age = compare(&copy, recorded).age;
+            // A twin must not keep the token of the copy that is given up for it.
+            if matches!(age, Age::Older | Age::Unknown) || age == Age::Same && expected.is_recorded_elsewhere {
+                self.continue_with(name, copy, recorded, true)?;
+            }
         }
         let found = self.find(name)?;
         let recorded = expected.recorded.clone().unwrap_or_default();

@@ -88,6 +88,11 @@ impl History {
         restore.at.checked_sub(SignedDuration::from_nanos(1)).ok()
     }
 
+    /// The tokens of the copies that the claim has left.
+    pub fn left(&self) -> Vec<String> {
+        self.0.iter().rev().filter_map(|restore| restore.left.clone()).take(RESTORES_MAX).collect()
+    }
+
     pub fn notes(self, cluster: &str, claim: &str) -> impl Iterator<Item = Note> {
         self.0.into_iter().map(move |restore| Note { cluster: cluster.into(), claim: claim.into(), restore })
     }
@@ -144,6 +149,27 @@ impl Histories {
         all
     }
 
+    /// Adds the notes of a data directory, which are all of its own cluster, whatever ids that has had.
+    pub fn with_own(mut self, notes: &Notes) -> Histories {
+        for note in notes {
+            self.0.entry(note.claim.clone()).or_default().0.insert(note.restore.clone());
+        }
+        self
+    }
+
+    /// The history of a claim of a backup, with what has happened to it since.
+    pub fn of_claim(&self, name: &str, claim: &Value) -> History {
+        let created = claim["metadata"]["creationTimestamp"].as_str().and_then(|text| text.parse().ok());
+        let mut history = History::of(claim);
+        history.0.extend(self.since(name, created));
+        history
+    }
+
+    fn since(&self, claim: &str, created: Option<Timestamp>) -> impl Iterator<Item = Restore> {
+        let noted = self.0.get(claim).into_iter().flat_map(|history| &history.0);
+        noted.filter(move |restore| Some(restore.at) >= created).cloned()
+    }
+
     /// The claims whose data of this time is given up.
     pub fn given_up_at(&self, time: Timestamp) -> Vec<&String> {
         self.0.iter().filter(|(_, history)| history.gives_up(time)).map(|(claim, _)| claim).collect()
@@ -152,8 +178,7 @@ impl Histories {
     /// Adds what has happened to the claims of a backup since. The restores of an earlier claim are not theirs.
     pub fn add_to(&self, claims: &mut Claims) {
         for (name, claim) in claims {
-            let noted = self.0.get(name).into_iter().flat_map(|history| &history.0);
-            claim.history.0.extend(noted.filter(|restore| Some(restore.at) >= claim.created).cloned());
+            claim.history.0.extend(self.since(name, claim.created));
         }
     }
 }

@@ -133,11 +133,15 @@ pub struct Record {
     /// By the controller, for a volume on a named disk: when its machine went silent or lost the disk.
     #[serde(default, rename = "inUseUntil", skip_serializing_if = "Option::is_none")]
     pub in_use_until: Option<Timestamp>,
+    /// By a restore: the tokens of copies that the claim has left, which the restored objects may not know. No pod
+    /// starts until the node has an open copy with another token.
+    #[serde(default, rename = "givenUp", skip_serializing_if = "Vec::is_empty")]
+    pub given_up: Vec<String>,
 }
 
 impl Record {
     pub fn new(node: &str, identity: Identity) -> Record {
-        Record { node: node.to_owned(), identity, in_use_until: None }
+        Record { node: node.to_owned(), identity, in_use_until: None, given_up: Vec::new() }
     }
 
     /// A record does not count on an object that was made from the manifest of another.

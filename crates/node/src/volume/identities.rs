@@ -126,7 +126,8 @@ impl Identities {
 /// Holds a pod back until its volume is recorded as open here. The machine checks its disk again at the mount.
 pub(super) fn require_usable(volume: &Object, node: &str) -> Result<(), VolumeError> {
     let Some(record) = Record::of(volume).filter(|_| moves::is_movable(volume)) else { return Ok(()) };
-    if record.node == node && !record.identity.is_closed() {
+    let may_be_given_up = record.identity.is_open() && !record.given_up.is_empty();
+    if record.node == node && !record.identity.is_closed() && !may_be_given_up {
         return Ok(());
     }
     Err(volume.meta.annotation(NOTICE).map_or(VolumeError::Pending, |why| VolumeError::Mount(why.to_owned())))
@@ -146,16 +147,20 @@ fn expected(volume: &Object, node: &str, epoch: &str) -> Expected {
         Some(token) if !is_sealed(volume) => Opening::Token(token.to_owned()),
         _ => Opening::None,
     };
+    // During an adoption the volume is about to leave this node, where its copy has to keep its name.
+    let dismissed = identity::dismissed(volume.meta.annotation(DISMISSED)).remove(node);
     Expected {
         uid: volume.meta.uid.clone(),
         claim: claim.unwrap_or_default(),
         is_released: volume.meta.is_deleting() || matches!(phase, Some("Released" | "Failed")),
         least_generation: Replicas::of(volume).map_or(0, |replicas| replicas.term.saturating_add(1)),
         recorded: Record::of(volume).map(|record| record.identity),
+        is_recorded_elsewhere: Record::of(volume).is_some_and(|record| record.node != node),
         in_use_until: Record::of(volume).and_then(|record| record.in_use_until),
+        given_up: Record::of(volume).map(|record| record.given_up).unwrap_or_default(),
         opening,
         is_adopted: volume.meta.annotation(ADOPT) == Some(node),
-        dismissed: identity::dismissed(volume.meta.annotation(DISMISSED)).remove(node),
+        dismissed: dismissed.filter(|_| volume.meta.annotation(ADOPT).is_none()),
     }
 }
 
@@ -339,6 +344,11 @@ impl NodeAgent {
         let has_node = self.snapshot.as_ref().is_some_and(|all| all.find(NODE, "", &self.config.name).is_some());
         if record.identity.state == State::Gone || !has_node {
             record.in_use_until = known.as_ref().and_then(|known| known.in_use_until);
+        }
+        if !record.identity.is_open() {
+            // The token of a closed copy that was adopted must not be held against it again.
+            let is_of_other = |token: &String| *token != record.identity.token || !record.identity.is_whole();
+            record.given_up = known.iter().flat_map(|known| known.given_up.clone()).filter(is_of_other).collect();
         }
         if known.as_ref() != Some(&record) {
             let patch = identity_patch(volume, &record);

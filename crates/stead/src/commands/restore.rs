@@ -49,6 +49,7 @@ use stead_json::Value;
 use stead_kinds::persistentvolume::directory;
 use stead_planner::claims::{claims_in, key_of};
 use stead_planner::copies::{Arrival, SavedCopy};
+use stead_planner::history::Histories;
 use stead_planner::target::Target;
 use stead_serve::recovery::timeline::NEXT_TIMELINE;
 use stead_store_disk::exported;
@@ -56,7 +57,7 @@ use stead_store_disk::exported;
 use self::objects::Changes;
 use super::backup::repository::url_in;
 use super::catalog::assembly::Assembly;
-use super::catalog::{Catalog, Query};
+use super::catalog::{Catalog, Query, notes};
 use super::lifecycle::{UNFINISHED_RESTORE, data_disk};
 use crate::complain;
 
@@ -346,6 +347,7 @@ fn unpack(
         guard(&record)?;
         objects::replace(&record.join(exported::FILE), &assembly.contents.objects)?;
         unpacked.changes.predecessor = Some(catalog.cluster.clone()).filter(|cluster| !cluster.id.is_empty());
+        unpacked.changes.histories = catalog.histories();
         let time_of = |volume: &str| Some(assembly.origins.get(volume).unwrap_or(&base).point.time);
         unpacked.note_identities(&assembly.contents, time_of);
         (unpacked.fetch(&assembly, asked.machines_lost)?, Ok(()), assembly.contents)
@@ -389,9 +391,11 @@ fn replace_objects(asked: &Restore, guard: Guard) -> Result<()> {
     ensure!(lock.try_lock().is_ok(), "stop all servers first, with `stead down`");
     let workspace = Workspace::create(data_dir)?;
     let record = workspace.directory().join(RECORD);
+    let mut histories = Histories::default();
     match url_in(&asked.file) {
         Some(url) => {
             let catalog = Catalog::of_repository(Query::of(asked, Target::default(), &record), url)?;
+            histories = catalog.histories();
             let base = catalog.require_base(url)?;
             complain!("restoring {} ({:.0}) of cluster {}", base.point.name, base.point.time, catalog.cluster.label());
             base.holder.unpack_record(&record)?;
@@ -407,7 +411,9 @@ fn replace_objects(asked: &Restore, guard: Guard) -> Result<()> {
         "the backup is of another cluster, whose objects do not name these volumes"
     );
     guard(&record)?;
-    objects::adapt(&record.join(exported::FILE), &Changes { takes_over: asked.is_for_recovery, ..Changes::default() })?;
+    let histories = histories.with_own(&notes::in_directory(data_dir)?);
+    let changes = Changes { histories, takes_over: asked.is_for_recovery, ..Changes::default() };
+    objects::adapt(&record.join(exported::FILE), &changes)?;
     files::rename(&record.join(exported::FILE), &data_dir.join(exported::FILE))?;
     let store = data_dir.join("store");
     let aside = data_dir.join(format!("store.replaced-{}", jiff::Timestamp::now().as_second()));

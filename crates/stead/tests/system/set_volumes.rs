@@ -272,7 +272,7 @@ fn nothing_from_a_read_only_repository_runs_open_or_on_the_network_volumes_of_it
     };
     assert!(run("db-1").fails().contains("a closed copy cannot use hostNetwork"));
     run("other").ok();
-    restore("-l part=schedule 2>&1 || true").says("schedule nightly is left out");
+    assert!(restore("-l part=schedule").fails().contains("schedule nightly is left out"));
     cluster.kubectl("get setbackup nightly").fails();
 }
 

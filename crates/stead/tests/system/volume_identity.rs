@@ -79,14 +79,35 @@ fn restored_objects_start_no_pod_on_a_copy_that_was_given_up() {
     cluster.stead(&advice(cluster, "adopt")).ok();
     runs_with(cluster, "node-1", "friday");
     cluster.eventually(&format!("grep givenUp data/nodes/node-0/volumes/.identities/{volume}"));
-    cluster.stead("down").ok();
-    cluster.stead("restore objects.tar --keep-volumes").ok();
-    cluster.start("").ok();
-    cluster.eventually("stead status --data-dir data | grep 'was given up for another; .* --node node-1'");
-    cluster.kubectl("exec db-0 -- true").fails();
-    cluster.stead(&advice(cluster, "adopt")).ok();
-    runs_with(cluster, "node-1", "friday");
-    cluster.eventually("! stead status --data-dir data | grep 'volume adopt'");
+    cluster.sh("echo RESTIC_PASSWORD=x > key && stead repository add disk local:$PWD/restic --credentials key --data-dir data").ok();
+    cluster.stead("backup sts/db --to disk").ok();
+
+    // Either of the two records of the choice is enough: the mark on the copy, or the note on the server.
+    let identity = format!("data/nodes/node-0/volumes/.identities/{volume}");
+    for forget in [
+        format!("sed -i 's/,\"givenUp\":true//' {identity} && ! grep givenUp {identity}"),
+        "rm data/.stead-restores.json".into(),
+    ] {
+        cluster.stead("down").ok();
+        cluster.sh(&forget).ok();
+        cluster.stead("restore objects.tar --keep-volumes").ok();
+        cluster.start("").ok();
+        cluster.eventually("stead status --data-dir data | grep 'was given up for another; .* --node node-1'");
+        cluster.kubectl("exec db-0 -- true").fails();
+        assert!(cluster.stead("volume move data-db-0 --to node-1").fails().contains("was given up"));
+        let backup = json!({"apiVersion": "stead.local/v1", "kind": "SetBackup", "metadata": {"name": "b"}, "spec": {"statefulSet": "db"}});
+        cluster.apply(&backup.to_string());
+        cluster.eventually("kubectl get setbackup b -o json | grep 'was given up'");
+        cluster.stead(&advice(cluster, "adopt")).ok();
+        runs_with(cluster, "node-1", "friday");
+        cluster.wait("setbackup/b", "condition=Ready");
+        cluster.eventually("! stead status --data-dir data | grep 'volume adopt'");
+        cluster.sh(&format!("test -e data/nodes/node-0/volumes/{volume}/day")).ok();
+        let listed = cluster.stead("backups sts/db --from local:$PWD/restic --credentials key").ok();
+        assert!(listed.contains("a restore takes it") && !listed.contains("given up"), "{listed}");
+    }
+    cluster.stead(&format!("volume adopt {volume} --node node-0")).ok();
+    runs_with(cluster, "node-0", "monday");
 }
 
 #[test]

@@ -31,6 +31,7 @@ mod tests;
 use stead_api::{Key, Object, Quantity};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
+use stead_kinds::persistentvolume::identity::NOTICE;
 use stead_kinds::stead::condition::{Condition, READY, REFUSED, UNREADABLE};
 use stead_kinds::stead::repository::RepositoryStatus;
 use stead_kinds::stead::set_backup::{BackupStatus, CopiedClaim, SetBackup};
@@ -40,7 +41,9 @@ use stead_store::Event;
 use self::hooks::Moment;
 use crate::facts::backup::schedule_of;
 use crate::facts::matching::NEEDS_SOURCE;
-use crate::facts::names::{CLAIM, GROUP_SNAPSHOT, NAMESPACE, POD, REPOSITORY, SET_BACKUP, SNAPSHOT, STATEFUL_SET};
+use crate::facts::names::{
+    CLAIM, GROUP_SNAPSHOT, NAMESPACE, POD, REPOSITORY, SET_BACKUP, SNAPSHOT, STATEFUL_SET, VOLUME,
+};
 use crate::facts::{self, finalizers};
 use crate::index::links::Link;
 use crate::plan::group::Group;
@@ -62,6 +65,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: POD, keys: unfinished },
         Watch { kind: CLAIM, keys: unfinished },
         Watch { kind: CLAIM, keys: |view, event| stored::woken_by_claim(view, event, SET_BACKUP) },
+        Watch { kind: VOLUME, keys: woken_by_notice },
         Watch { kind: STATEFUL_SET, keys: unfinished },
         Watch { kind: SNAPSHOT, keys: unfinished },
         Watch {
@@ -81,6 +85,13 @@ pub const CONTROLLER: Controller = Controller {
 
 fn unfinished(view: &View, event: &Event) -> Vec<Key> {
     view.index.links.unfinished_in(SET_BACKUP, &event.key().namespace).cloned().collect()
+}
+
+fn woken_by_notice(view: &View, event: &Event) -> Vec<Key> {
+    let is_news =
+        event.old.as_ref().is_some_and(|old| old.meta.annotation(NOTICE) != event.object.meta.annotation(NOTICE));
+    let claim = is_news.then(|| facts::volume::claim_of(&event.object)).flatten();
+    claim.iter().flat_map(|claim| view.index.links.unfinished_in(SET_BACKUP, &claim.namespace)).cloned().collect()
 }
 
 fn woken_by_repository(_: &View, event: &Event) -> Vec<Group> {

@@ -22,10 +22,12 @@ use stead_kinds::persistentvolume::identity::{self, Identity, Record, State};
 use stead_kinds::persistentvolume::moves::SEALED;
 use stead_kinds::persistentvolume::replicas::{PeerState, RECORD, REPLICATED, Replicas};
 use stead_kinds::persistentvolume::{COPY_FROM, SHARED_FROM, directory};
-use stead_planner::history::{History, RESTORED, Restore};
+use stead_planner::claims::name_of;
+use stead_planner::history::{Histories, History, RESTORED, Restore};
 use stead_planner::selection::Objects;
 use stead_serve::recovery::renewal::Renewal;
 use stead_store_disk::exported;
+use stead_transfer::saved::volume_key;
 
 use crate::complain;
 
@@ -39,6 +41,8 @@ pub struct Changes {
     pub restart_at: Option<u64>,
     /// For a reset: what the claim of each of these volumes records in its history.
     pub restores: BTreeMap<String, Restore>,
+    /// The restores and choices between copies that are known from elsewhere than the backup.
+    pub histories: Histories,
     /// Whether no container of the cluster has ever run in this data directory.
     pub is_new_machine: bool,
     /// Whether the original is known to be lost, so that its schedules go on.
@@ -74,6 +78,7 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
         }
     }
     let lost = if changes.heir.is_some() { joined.clone() } else { BTreeSet::new() };
+    let histories = histories_by_volume(file, &changes.histories)?;
     // A reset leaves the same cluster in its place.
     let renewal = changes.restart_at.is_none().then(Renewal::new).transpose()?;
     let mut has_repositories = false;
@@ -97,9 +102,8 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
             with_addresses.insert(key.clone(), serde_json::from_slice(json)?);
         }
         let is_concerned = |kind: &str| {
-            [NAMESPACE, VOLUME, VOLUME_MOVE].contains(&kind)
+            [NAMESPACE, CLAIM, VOLUME, VOLUME_MOVE].contains(&kind)
                 || kind == POD && restarts_pods
-                || kind == CLAIM && !changes.restores.is_empty()
                 || !lost.is_empty() && [SNAPSHOT_CONTENT, POD, NODE, CSI_NODE, LEASE].contains(&kind)
         };
         let Some((key, Some(json))) = object.filter(|(key, _)| is_concerned(key.kind)) else {
@@ -123,6 +127,9 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
             if key.kind == VOLUME && changes.places.contains_key(&*key.name) {
                 mark_restored(&mut value);
             }
+            if changes.restart_at.is_none() {
+                recall_choices(&key, &mut value, &histories, changes);
+            }
             if key.kind == POD && changes.is_new_machine {
                 withdraw_readiness(&mut value, &joined);
             }
@@ -139,9 +146,43 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
     Ok(fs::rename(fresh, file)?)
 }
 
+fn histories_by_volume(file: &Path, known: &Histories) -> Result<BTreeMap<String, History>> {
+    let mut histories = BTreeMap::new();
+    for line in BufReader::new(File::open(file)?).lines().skip(1) {
+        if let (key, Some(json)) = exported::object_of(&line?)?
+            && key.kind == CLAIM
+        {
+            let claim: Value = serde_json::from_slice(&json)?;
+            histories.insert(volume_key(&claim).name.to_string(), known.of_claim(&name_of(&key), &claim));
+        }
+    }
+    histories.retain(|_, history| !history.is_empty());
+    Ok(histories)
+}
+
+/// A machine that was away when its copy was given up has no mark of that, so its volume has to tell it.
+fn recall_choices(key: &Key, value: &mut Value, histories: &BTreeMap<String, History>, changes: &Changes) {
+    if key.kind == CLAIM {
+        let volume = volume_key(value).name.clone();
+        // Data from the backup has the history that the restore has given it.
+        if let Some(history) = histories.get(&*volume).filter(|_| !changes.places.contains_key(&*volume)) {
+            value["metadata"]["annotations"][RESTORED] = json!(history.to_string());
+        }
+    } else if key.kind == VOLUME
+        && let Some(history) = histories.get(&*key.name)
+        && let Some(record) = saved_record(value)
+    {
+        value["metadata"]["annotations"][identity::RECORD] =
+            json!(Record { given_up: history.left(), ..record }.text());
+    }
+}
+
+fn saved_record(volume: &Value) -> Option<Record> {
+    serde_json::from_str(volume["metadata"]["annotations"][identity::RECORD].as_str()?).ok()
+}
+
 pub fn saved_identity(volume: &Value) -> Identity {
-    let text = volume["metadata"]["annotations"][identity::RECORD].as_str().unwrap_or_default();
-    serde_json::from_str::<Record>(text).map(|record| record.identity).unwrap_or_default()
+    saved_record(volume).map(|record| record.identity).unwrap_or_default()
 }
 
 /// What the nodes had reported at the time of the backup must not count, also where the start begins no roll call.

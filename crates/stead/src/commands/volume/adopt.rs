@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
+use stead_backup_format::inventory::snapshot_of;
 use stead_cli::flags::Adopt;
 use stead_client::Client;
 use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, STORAGE_CLASS, VOLUME, VOLUMES_DIRECTORY};
@@ -17,6 +18,7 @@ use stead_kinds::persistentvolume::identity::{ADOPT, DISMISSED};
 use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
 use stead_kinds::persistentvolume::{SHARED_FROM, disks};
+use stead_node::node_of_directory;
 use stead_planner::history::{History, RESTORED};
 use stead_transfer::saved::volume_key;
 
@@ -63,12 +65,19 @@ pub fn run(asked: &Adopt) -> Result<()> {
 }
 
 /// The backups since the claim has left this copy have other data. If nobody knows when that was, all of them may.
-fn note_change(client: Client, claim: &Key, chosen: &Data, volume: &Value) -> Result<()> {
-    if matches!(chosen.kind, Kind::Claim | Kind::Newer) {
+fn note_change(client: Client, claim: &Key, chosen: &Data, volume: &Value, all: &[Data]) -> Result<()> {
+    let history = History::of(&client.object(claim)?.unwrap_or_default());
+    let recorded = notes::token_of(volume);
+    // Restored objects can name a copy that the claim has left since. Taking the other one then changes nothing.
+    let is_record_outdated = passed_over(chosen, all).any(|other| other.kind == Kind::Claim && other.is_given_up)
+        || recorded.as_ref().is_some_and(|token| history.last_with(token).is_some());
+    let left_at = history.last_with(&chosen.token);
+    let is_present = matches!(chosen.kind, Kind::Claim | Kind::Newer) || is_record_outdated && left_at.is_none();
+    if is_present && !chosen.is_given_up {
         return Ok(());
     }
-    let history = History::of(&client.object(claim)?.unwrap_or_default());
-    notes::add_to_claim(client, claim, history.last_with(&chosen.token), notes::token_of(volume))
+    let rival = passed_over(chosen, all).find(|other| !other.is_given_up).map(|other| other.token.clone());
+    notes::add_to_claim(client, claim, left_at, if chosen.kind == Kind::Claim { rival } else { recorded })
 }
 
 /// Chooses the second copy of a claim, if this node has one.
@@ -78,7 +87,7 @@ fn choose_along<'a>(client: Client, claim: &Key, node: &str, all: &'a [Data]) ->
         if let Some(volume) = client.object(&key)?
             && bound_claim(&volume).as_ref() == Some(claim)
         {
-            note_change(client, claim, data, &volume)?;
+            note_change(client, claim, data, &volume, all)?;
             client.patch_object(&key, &choice(&volume, data, all))?;
             return Ok(Some(data));
         }
@@ -111,6 +120,9 @@ fn await_adoption(client: Client, claim: &Key, data: &Data) -> Result<()> {
     loop {
         let volume = client.object(&key)?.context("the volume was deleted meanwhile")?;
         if volume["metadata"]["annotations"][ADOPT].is_null() && volume["status"]["phase"] == "Bound" {
+            let objects = snapshot_of(&[(VOLUME.into(), volume)])?;
+            let node = objects.get(&key).and_then(|volume| node_of_directory(volume)).unwrap_or_default();
+            ensure!(node == data.node, "another command has chosen the copy on node {node} meanwhile");
             break;
         }
         ensure!(
@@ -208,7 +220,7 @@ fn choose_copy(client: Client, asked: &Adopt, data: &Data, volume: &Value, all: 
     if let Some(own) = bound_claim(volume) {
         let is_same_claim = asked.claim.as_ref().is_none_or(|text| claim_key(text) == own);
         ensure!(is_same_claim, "volume {name} belongs to claim {}/{}", own.namespace, own.name);
-        note_change(client, &own, data, volume)?;
+        note_change(client, &own, data, volume, all)?;
         client.patch_object(&key, &patch)?;
         return Ok(own);
     }

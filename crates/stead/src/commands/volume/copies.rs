@@ -49,6 +49,8 @@ pub struct Data {
     /// It is empty if the copy has no identity.
     #[serde(skip)]
     pub token: String,
+    #[serde(skip)]
+    pub is_given_up: bool,
     /// Whether the node has listed it. Otherwise only the objects say that it is there.
     pub is_confirmed: bool,
 }
@@ -106,12 +108,14 @@ fn combine(objects: &Snapshot, listed: &BTreeMap<String, Vec<Holding>>) -> Vec<D
                 of: None,
                 generation: None,
                 token: String::new(),
+                is_given_up: false,
                 is_confirmed: true,
             });
             data.is_confirmed = true;
             if let Some(identity) = &holding.identity {
                 data.generation = Some(identity.generation);
                 data.token.clone_from(&identity.token);
+                data.is_given_up = identity.is_given_up;
                 if data.of.is_none() && !identity.claim.is_empty() {
                     data.of = Some(identity.claim.clone());
                 }
@@ -156,6 +160,7 @@ fn expected_of(object: &Object) -> Vec<Data> {
         of: of.map(|(namespace, name)| format!("{namespace}/{name}")),
         generation: Record::of(object).map(|record| record.identity.generation),
         token: String::new(),
+        is_given_up: false,
         is_confirmed: false,
     };
     nodes.into_iter().map(data_on).collect()

@@ -15,7 +15,7 @@ use stead_planner::selection::uses_claim;
 
 use super::is_under_way;
 use crate::controllers::storage::volume::group_snapshot::MEMBERS_MAX;
-use crate::controllers::storage::volume::{directory, snapshot};
+use crate::controllers::storage::volume::{directory, identity, snapshot};
 use crate::controllers::workloads::statefulset::claims;
 use crate::controllers::workloads::statefulset::set::Set;
 use crate::facts::backup::{made_for, set_of};
@@ -134,11 +134,15 @@ fn begin(view: &View, backup: &Object, volumes: Vec<CopiedClaim>) -> Result<Back
     Ok(BackupStatus { start_time: Some(view.now), size: Some(size.to_string()), volumes, ..BackupStatus::default() })
 }
 
-/// During a restore, some claims have the old data and others the new.
+/// During a restore, some claims have the old data and others the new. A volume in doubt may still get another copy.
 pub fn require_settled(view: &View, backup: &Object, volumes: &[CopiedClaim]) -> Result<(), String> {
     for claim in volumes.iter().filter_map(|volume| view.get(CLAIM, &backup.key.namespace, &volume.claim)) {
-        if directory::volume_of(view, claim).is_some_and(|volume| is_being_restored(volume)) {
+        let Some(volume) = directory::volume_of(view, claim) else { continue };
+        if is_being_restored(volume) {
             return Err(format!("claim {} {BEING_RESTORED}", claim.key.name));
+        }
+        if let Some(why) = identity::open_question(view, volume) {
+            return Err(format!("claim {}: {why}", claim.key.name));
         }
     }
     Ok(())

@@ -7,6 +7,8 @@ use k8s_openapi::api::core::v1::{Event, ObjectReference};
 use serde::Deserialize;
 use stead_api::Object;
 use stead_json::{Value, json};
+use stead_kinds::persistentvolume::directory::is_made;
+use stead_kinds::persistentvolume::moves::is_movable;
 use stead_kinds::stead::API_VERSION;
 use stead_kinds::stead::set_backup::{BackupStatus, CopiedClaim, SetBackup};
 
@@ -114,6 +116,9 @@ fn take_group<'a>(
     }
     let is_ready = is_ready(group)?;
     let members = lookup::controlled(view, SNAPSHOT, group);
+    if !is_ready {
+        members.iter().try_for_each(|member| require_same_node(view, member))?;
+    }
     if members.iter().filter(|member| snapshot::bound_content(view, member).is_some()).count() < claims.len() {
         if is_ready {
             return Err(format!("a claim has lost the label {LABEL} before its snapshot was taken"));
@@ -130,6 +135,21 @@ fn refusal(view: &View, snapshot: &Object) -> Option<String> {
     let refused =
         events.find(|event| matches!(event.reason.as_deref(), Some("FailedSync" | "CreateSnapshotContentFailed")))?;
     refused.message.clone()
+}
+
+/// A snapshot stays on the node where it began, and would wait for ever once its claim has adopted another copy.
+fn require_same_node(view: &View, member: &Object) -> Result<(), String> {
+    let value = member.value();
+    let name = value["spec"]["source"]["persistentVolumeClaimName"].as_str().unwrap_or_default();
+    let volume = view.get(CLAIM, &member.key.namespace, name).and_then(|claim| directory::volume_of(view, claim));
+    let home = volume.filter(|volume| is_movable(volume)).and_then(|volume| directory::node_of(view, volume));
+    let content = snapshot::bound_content(view, member).filter(|content| !is_made(content));
+    match (home, content.and_then(|content| content.meta.label(facts::backup::MANAGED_BY))) {
+        (Some(home), Some(node)) if *home.key.name != *node => {
+            Err(format!("claim {name} has left its copy on node {node} before the snapshot was taken"))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn metadata(backup: &Object, name: &str) -> Value {

@@ -156,13 +156,15 @@ fn is_moving(view: &View, volume: &Object) -> bool {
 fn rivals<'a>(view: &View<'a>, volume: &Object) -> Vec<Rival<'a>> {
     let home = directory::node_of(view, volume).map(|home| &home.key);
     let dismissed = identity::dismissed(volume.meta.annotation(DISMISSED));
+    let given_up = Record::of(volume).map(|record| record.given_up).unwrap_or_default();
     let mut all = Vec::new();
     for lease in view.linked(&Link::HoldsCopy(volume.key.name.to_string())) {
         if let Some(node) = view.get(NODE, "", &lease.key.name).filter(|node| Some(&node.key) != home)
             && let Some(mut report) = report_of(view, &node.key.name)
-            && let Some(identity) = report.copies.remove(&*volume.key.name)
+            && let Some(mut identity) = report.copies.remove(&*volume.key.name)
             && dismissed.get(&*node.key.name) != Some(&identity.token)
         {
+            identity.is_given_up |= given_up.contains(&identity.token);
             all.push(Rival { node, identity });
         }
     }
@@ -173,6 +175,13 @@ fn rivals<'a>(view: &View<'a>, volume: &Object) -> Vec<Rival<'a>> {
 fn undecided_node<'a>(view: &View<'a>, volume: &Object) -> Option<&'a str> {
     let home = &*directory::node_of(view, volume)?.key.name;
     report_of(view, home)?.undecided.contains(&*volume.key.name).then_some(home)
+}
+
+/// Why nothing may copy or move the volume yet: its pods wait for a choice or for a node, and it may get other data.
+pub fn open_question<'a>(view: &View, volume: &'a Object) -> Option<&'a str> {
+    let notice = volume.meta.annotation(NOTICE)?;
+    let is_closed = Record::of(volume).is_some_and(|record| record.identity.is_closed());
+    (is_closed || undecided_node(view, volume).is_some()).then_some(notice)
 }
 
 fn ask_about_own_copy(view: &View, volume: &Object, node: &str) -> String {

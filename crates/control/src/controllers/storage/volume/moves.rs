@@ -21,7 +21,7 @@ use stead_store::Event;
 
 use self::load::{Load, is_on};
 use super::users::{self, Bound, ready_node};
-use super::{directory, rebalance};
+use super::{directory, identity, rebalance};
 use crate::facts::names::{CLAIM, NODE, POD, VOLUME, VOLUME_MOVE};
 use crate::facts::state::has_same_spec;
 use crate::facts::{self, finalizers};
@@ -198,6 +198,9 @@ impl<'a> Mover<'a> {
             return Err(Halt::Fail(UNCONFIRMED.into()));
         }
         if self.state.phase <= Phase::Waiting {
+            if let Some(why) = load.bound.iter().find_map(|(_, volume)| identity::open_question(self.view, volume)) {
+                return Err(Halt::Fail(why.to_owned()));
+            }
             return self.advance_before_seal(&load, target);
         }
         if !load.running().is_empty() || self.state.phase > Phase::Stopping && !scheduled.is_empty() {

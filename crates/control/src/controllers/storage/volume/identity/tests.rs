@@ -183,4 +183,12 @@ fn a_copy_that_the_cluster_has_left_is_marked_and_never_followed() {
 
     let world = cluster(first(State::Gone), Some(Identity { is_given_up: true, ..second() }));
     assert!(decision(&world).starts_with("node b has another copy"));
+
+    // Its node was away, so only the restore knows.
+    let mut world = cluster(first(State::Restored), Some(second()));
+    let mut volume = world.view().get(VOLUME, "", "v").unwrap().value();
+    let record = Record { given_up: vec!["second".into()], ..Record::new("a", first(State::Restored)) };
+    annotate(&mut volume, RECORD, Some(record.text()));
+    world.put(VOLUME, volume);
+    assert!(decision(&world).starts_with("node b has another copy"));
 }

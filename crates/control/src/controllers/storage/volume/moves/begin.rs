@@ -8,7 +8,7 @@ use stead_kinds::persistentvolume::moves::{self, FINALIZER, MOVE, Move, Phase, P
 
 use super::load::Load;
 use super::{Halt, Mover, UNCONFIRMED, UNWANTED};
-use crate::controllers::storage::volume::{directory, rebalance, users};
+use crate::controllers::storage::volume::{directory, identity, rebalance, users};
 use crate::facts::names::VOLUME_MOVE;
 use crate::facts::{self, finalizers};
 use crate::index::links::Link;
@@ -80,6 +80,9 @@ impl<'a> Mover<'a> {
         }
         if load.is_unconfirmed() {
             return Err(Halt::Wait(UNCONFIRMED.into()));
+        }
+        if let Some(why) = load.bound.iter().find_map(|(_, volume)| identity::open_question(self.view, volume)) {
+            return Err(if self.spec.to.is_some() { Halt::Fail(why.to_owned()) } else { Halt::Wait(why.to_owned()) });
         }
         if !moves::transfers(load.source) {
             return Err(self.impossible(format!("node {from} is simulated, or has an earlier release")));
