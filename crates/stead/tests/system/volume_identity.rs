@@ -64,6 +64,12 @@ fn a_diverged_copy_is_a_problem_until_it_is_dismissed_or_taken() {
     runs_with(cluster, "node-0", "monday");
     cluster.stead("restore sts/db --yes").says("also has the newer");
     runs_with(cluster, "node-0", "monday");
+
+    let wal = cluster.value("pvc wal-db-0", "{.spec.volumeName}");
+    let take = |volume: &str, node: &str| format!("stead volume adopt {volume} --node {node} --data-dir data");
+    cluster.sh(&format!("{} & {} && wait $!", take(&volume, "node-1"), take(&wal, "node-0"))).ok();
+    let nodes = cluster.value(&format!("pv {volume} {wal}"), "{..values[0]}");
+    assert!(["node-0 node-0", "node-1 node-1"].contains(&nodes.trim()), "{nodes}");
 }
 
 #[test]
@@ -95,6 +101,9 @@ fn restored_objects_start_no_pod_on_a_copy_that_was_given_up() {
         cluster.eventually("stead status --data-dir data | grep 'was given up for another; .* --node node-1'");
         cluster.kubectl("exec db-0 -- true").fails();
         assert!(cluster.stead("volume move data-db-0 --to node-1").fails().contains("was given up"));
+        let refused =
+            cluster.stead("restore sts/db --from local:$PWD/restic --credentials key --no-undo --yes").fails();
+        assert!(refused.contains("cannot be restored yet: its pods wait"), "{refused}");
         let backup = json!({"apiVersion": "stead.local/v1", "kind": "SetBackup", "metadata": {"name": "b"}, "spec": {"statefulSet": "db"}});
         cluster.apply(&backup.to_string());
         cluster.eventually("kubectl get setbackup b -o json | grep 'was given up'");

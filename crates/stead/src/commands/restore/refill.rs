@@ -12,6 +12,7 @@ use stead_host::workspace;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::ENFORCE_SIZE;
 use stead_kinds::persistentvolume::directory::DIRECTORY_MADE;
+use stead_kinds::persistentvolume::identity::{NOTICE, Record};
 use stead_planner::claims::name_of;
 use stead_transfer::protocol::{Fetch, Order, Refill};
 use stead_transfer_io::refill::require_plain_directory;
@@ -24,6 +25,7 @@ use crate::commands::backup;
 use crate::commands::backup::repository::during;
 use crate::commands::catalog::local::Snapshot;
 use crate::commands::catalog::notes;
+use crate::commands::volume::dismiss::is_undecided;
 use crate::complain;
 
 /// On a volume: when `stead restore --claim` has last replaced its files.
@@ -101,6 +103,11 @@ impl Receiver {
             client.object(&Key::new(NODE, "", &node))?.is_some_and(|node| super::directories::is_ready(&node)),
             "{shown} is on node {node}, which is out of reach; if that is lost, run `stead recover` first"
         );
+        // A restore that began now would fail half way, and later replace whichever copy was chosen meanwhile.
+        if let Some(why) = volume.meta.annotation(NOTICE) {
+            let is_closed = Record::of(volume).is_some_and(|record| record.identity.is_closed());
+            ensure!(!is_closed && !is_undecided(client, &node, &key.name)?, "{shown} cannot be restored yet: {why}");
+        }
         let claim_uid = claim["metadata"]["uid"].as_str().unwrap_or_default().into();
         let order = Refill { node, volume: key.name.to_string(), claim_uid, may_overwrite: false };
         Ok(Receiver { claim: target.clone(), volume_key: key, volume: value, order })

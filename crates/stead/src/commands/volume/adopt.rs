@@ -3,6 +3,7 @@
 //! Guarantees: it writes only objects, and can be repeated after an interruption. An orphan gets the policy Retain.
 //! The data that the claim had before is kept.
 
+use std::fs::File;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -34,6 +35,9 @@ pub(super) const POLL_EVERY: Duration = Duration::from_millis(50);
 
 pub fn run(asked: &Adopt) -> Result<()> {
     let client = Client::new(&asked.cluster.data_dir);
+    // Two choices at once could leave the claims of one pod on different nodes.
+    let turn = File::create(client.data_dir.join(stead_client::RUN).join("adopt.lock"))?;
+    turn.lock()?;
     let all = copies::of_cluster(&asked.cluster.data_dir)?;
     let data = find(&all, &asked.directory, asked.node.as_deref())?;
     let Some(volume) = client.object(&Key::new(VOLUME, "", &data.directory))? else {

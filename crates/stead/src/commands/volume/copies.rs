@@ -173,6 +173,7 @@ fn kind_of_unexpected(objects: &Snapshot, holding: &Holding) -> Kind {
         (_, None) => Kind::Orphan,
         (_, Some(volume)) => match Record::of(volume).zip(holding.identity.as_ref()) {
             Some((record, own)) if compare(own, &record.identity).is_covered => Kind::Stale,
+            Some((record, own)) if own.is_given_up || record.given_up.contains(&own.token) => Kind::Diverged,
             Some((record, own)) if compare(own, &record.identity).age == Age::Newer => Kind::Newer,
             _ => Kind::Diverged,
         },

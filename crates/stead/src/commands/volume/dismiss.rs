@@ -65,7 +65,7 @@ pub fn tokens_in(volume: &Value) -> BTreeMap<String, String> {
     identity::dismissed(volume["metadata"]["annotations"][DISMISSED].as_str())
 }
 
-fn is_undecided(client: Client, node: &str, name: &str) -> Result<bool> {
+pub fn is_undecided(client: Client, node: &str, name: &str) -> Result<bool> {
     let lease = client.object(&Key::new(LEASE, NODE_LEASES, node))?.unwrap_or_default();
     let text = lease["metadata"]["annotations"][HELD].as_str().unwrap_or_default();
     Ok(serde_json::from_str::<Report>(text).is_ok_and(|report| report.undecided.contains(name)))

@@ -199,7 +199,10 @@ fn ask_about_own_copy(view: &View, volume: &Object, node: &str) -> String {
             let other = &rival.node.key.name;
             format!("`stead volume adopt {name} --node {other}` starts them on the copy of node {other}")
         }
-        None => "start or join the machine that has the other".to_owned(),
+        None => format!(
+            "start or join the machine that has the other (if that is lost, `stead volume dismiss {name} --node {node}` \
+             says how to restore a backup)"
+        ),
     };
     format!(
         "its pods wait, because the copy on node {node} was given up for another; {remedy}, or \
