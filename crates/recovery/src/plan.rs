@@ -219,6 +219,11 @@ impl<'a> Planner<'a> {
                 "this machine has no server's address, so run `stead reconnect` with its own on each node".into(),
             );
         }
+        if !are_all_lost {
+            let remark = "only the server's volumes go back to a backup in this step; the other machines keep theirs, and a \
+                          second plan follows for those that are lost";
+            self.plan.remarks.push(remark.into());
+        }
         // An archive has the volumes of one machine only.
         Ok(Step::RestoreSite { are_machines_lost: are_all_lost && backup.id.is_some(), backup, applications })
     }
