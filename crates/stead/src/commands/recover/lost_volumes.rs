@@ -46,7 +46,9 @@ pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Res
     let fillings = asked.along.iter().map(|claim| (claim.clone(), Filling::From(entry))).collect();
     let mut along = InPlace::prepare(client, &fillings)?;
     along.command = Some(format!("stead recover{}", stead_client::profile::place(data_dir)));
-    let left = client.object(&Key::new(VOLUME, "", name))?.as_ref().and_then(notes::token_of);
+    // A directory that is filled again in its old place keeps its token, so no copy is left behind.
+    let may_return = asked.from != *onto || disks::disk_of(name).is_some();
+    let left = client.object(&Key::new(VOLUME, "", name))?.as_ref().and_then(notes::token_of).filter(|_| may_return);
     keep_address(client, entry, &key_of(&asked.claim))?;
     // The pod cannot start before it has the lost volume, so it never sees claims of two moments.
     let take_along = || {
