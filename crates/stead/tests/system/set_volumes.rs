@@ -181,9 +181,11 @@ fn a_copy_writes_neither_to_the_files_nor_to_the_bucket_of_its_original() {
     assert!(cluster.stead("restore disk -n default --into-namespace storage").fails().contains("--yes agrees"));
     cluster.apply(WEB);
     cluster.kubectl("-n other rollout status deployment/web").ok();
+    cluster.kubectl("-n other create cronjob report --image box:1 --schedule @yearly -- true").ok();
     cluster.stead("backup --volumes all.tar").ok();
     cluster.stead("restore all.tar -n other --into-namespace storage --yes 2>&1").says("web is left out");
     cluster.kubectl("-n storage get deployment/web").fails();
+    cluster.kubectl("-n storage get cronjob/report").fails();
     cluster.kubectl("-n other delete deployment/web pvc/web networkpolicy/apart-from-original").ok();
     cluster.stead("restore deploy/web -n other --from all.tar --yes").ok();
     is_closed("-n other deploy/web");

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
 use stead_backup_format::archive::Contents;
 use stead_client::Client;
-use stead_control::names::{CLAIM, CRON_JOB, NETWORK_POLICY, POD, STATEFUL_SET};
+use stead_control::names::{CLAIM, NETWORK_POLICY, POD, STATEFUL_SET};
 use stead_json::{Value, json};
 use stead_kinds::networkpolicy::separation::{Party, Separation};
 use stead_planner::claims::{KINDS, pod_spec};
@@ -29,8 +29,8 @@ pub fn confirm(client: Client, original: &str, namespace: &str, consent: Consent
     let has_others = has_others(client, original, namespace)?;
     if has_others {
         complain!(
-            "stead: namespace {namespace} has pods, which the copy can reach, and its Deployments, DaemonSets, Jobs \
-             and bare pods are left out; take a new namespace, or `{}`",
+            "stead: namespace {namespace} has pods, which the copy can reach, and its workloads other than \
+             StatefulSets are left out; take a new namespace, or `{}`",
             source.sandbox_command()
         );
     }
@@ -111,9 +111,9 @@ pub fn require_closable<'a>(client: Client, namespace: &str, keys: impl IntoIter
     Ok(())
 }
 
-/// Whether the object would start pods that the separation of a set does not cover. A copy's CronJobs are suspended.
+/// Whether the object would start pods that the separation of a set does not cover.
 pub fn is_other_workload(kind: &str, object: &Value) -> bool {
-    is_built_in(object) && ![STATEFUL_SET, CRON_JOB].contains(&kind) && pod_spec(object)["containers"].is_array()
+    is_built_in(object) && kind != STATEFUL_SET && pod_spec(object)["containers"].is_array()
 }
 
 pub fn create(client: Client, mut separation: Separation) -> Result<()> {
