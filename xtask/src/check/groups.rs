@@ -146,7 +146,8 @@ pub const ALL: &[Group] = &[
     group("dashboard", "system::dashboard::", &[NodeJs, program("chromium")]),
     group(
         "MinIO, Prometheus, kuberc",
-        "system::repositories::a_spread_set system::repository_model:: system::monitoring:: \
+        "system::repositories::a_spread_set system::repositories::a_retained_volume \
+         system::repositories::the_earlier_form system::repository_model:: system::monitoring:: \
          system::volume_files::the_preferences system::databases:: system::promises::",
         &[Micromamba],
     ),

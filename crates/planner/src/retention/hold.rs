@@ -36,7 +36,7 @@ pub(super) fn apply(verdicts: &mut Verdicts, backups: &[Backup], instead: Option
 }
 
 /// Ends the hold of series that are less than an hour old, and whose rules have not changed. Scripts that try out
-/// `stead backup --prune` rely on that.
+/// `stead backup --prune` on a directory rely on that.
 pub fn release_new_series(verdicts: &mut Verdicts, backups: &[Backup], instead: Option<Retention>, now: Timestamp) {
     for backup in backups.iter().filter(|backup| is_new(backup, backups, instead, now)) {
         if let Some(reasons) = verdicts.get_mut(&backup.id) {

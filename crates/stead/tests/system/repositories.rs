@@ -307,6 +307,20 @@ fn pruning_from_outside_holds_expired_backups_for_a_week() {
     prune("--yes").says("removed 1 of 2");
 }
 
+#[test]
+fn the_earlier_form_of_prune_holds_the_first_backups_in_a_bucket() {
+    let site = Site::up("first-hour");
+    let cluster = &site.cluster;
+    let _bucket = Bucket::start(&site);
+    let stead = |words: &str| cluster.sh(&format!("on server stead {words} --credentials bucket.env --data-dir data"));
+    stead("repository add bucket s3://backups/site").ok();
+    cluster.kubectl(r#"patch backuprepository bucket --type merge -p '{"spec": {"access": "AppendOnly"}}'"#).ok();
+    for _ in 0..2 {
+        stead("backup --keep 1 --to s3://backups/site").ok();
+    }
+    stead("backup --prune --to s3://backups/site").says("removed 0 of 2");
+}
+
 /// The recipe of docs/servers.md.
 #[test]
 fn servers_that_have_lost_etcd_keep_their_volumes() {

@@ -154,7 +154,7 @@ pub fn write(asked: &Flags, url: &str) -> Result<()> {
     let retention = retention_of(asked);
     if retention.is_some() && access.mode == Mode::AppendOnly {
         complain!(
-            "stead: this cluster may only append, so the --keep rules take effect at the next `stead backup --prune`"
+            "stead: this cluster may only append, so the --keep rules take effect at the next `stead repository prune`"
         );
     }
     during("waiting for a pruning to end", |watcher| access.run::<()>(&Task::AwaitPruning, watcher))?;
@@ -254,7 +254,8 @@ pub fn prune(asked: &Flags, url: &str, consent: Option<Consent>) -> Result<()> {
     let (access, backups) = open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), false)?;
     let now = stead_io::clock::now();
     let mut verdicts = retention::judge_all(&backups, retention_of(asked), now);
-    if consent.is_none() {
+    // Whoever can add files to a directory can also delete them, so the hold guards less there than in a bucket.
+    if consent.is_none() && !url.starts_with("s3:") {
         retention::release_new_series(&mut verdicts, &backups, retention_of(asked), now);
     }
     if asked.dry_run {
