@@ -15,7 +15,7 @@ use stead_kinds::machine::{JOINED, TRANSFERS_DATA};
 use stead_kinds::stead::repository::{BackupRepository, RepositorySpec, RepositoryStatus, SecretReference};
 
 use super::backup;
-use super::backup::repository::{ask_to_reopen, declared_modes, during, read_settings};
+use super::backup::repository::{ask_to_reopen, during, read_settings, widest_mode};
 use crate::terminal::confirm::Consent;
 use crate::terminal::table::Table;
 use crate::{complain, tell};
@@ -84,10 +84,8 @@ fn add(asked: &AddRepository) -> Result<()> {
             let password = format!("{:016x}{:016x}", stead_io::random::number()?, stead_io::random::number()?);
             keys.insert(PASSWORD.into(), drawn.insert(password).clone());
         }
-        let modes = declared_modes(client, &Access::new(url, &keys, Spelling::EnvFile)?)?;
         // A second name must not lift what the administrator has ruled out under the first.
-        let access =
-            if modes.contains(&Mode::ReadWrite) { Mode::ReadWrite } else { modes.first().copied().unwrap_or_default() };
+        let access = widest_mode(client, &Access::new(url, &keys, Spelling::EnvFile)?)?;
         if access != Mode::ReadWrite {
             complain!(
                 "stead: the cluster has this repository with `access: {access:?}` already, so {name} gets that too"

@@ -66,12 +66,21 @@ pub fn of_cluster(data_dir: &Path) -> Result<Vec<Access>> {
 pub fn declared_modes(client: Client, access: &Access) -> Result<Vec<Mode>> {
     let mut modes = Vec::new();
     for object in client.objects(REPOSITORY, "")? {
-        let repository = BackupRepository::of_value(&object)?;
-        if repository.is_at(&access.url, access.id.as_deref()) {
-            modes.push(repository.spec.access);
+        match BackupRepository::of_value(&object) {
+            Ok(repository) if repository.is_at(&access.url, access.id.as_deref()) => modes.push(repository.spec.access),
+            Err(error) if object["spec"]["url"] == *access.url => return Err(error.into()),
+            // A malformed object for another place must not stop backups.
+            _ => {}
         }
     }
     Ok(modes)
+}
+
+/// The most that the cluster's BackupRepositories let it do with this storage. Without any, it may do everything.
+pub fn widest_mode(client: Client, access: &Access) -> Result<Mode> {
+    let modes = declared_modes(client, access)?;
+    let widest = [Mode::ReadWrite, Mode::AppendOnly, Mode::ReadOnly].into_iter().find(|mode| modes.contains(mode));
+    Ok(widest.unwrap_or(Mode::ReadWrite))
 }
 
 /// The cluster may not write to the repository with this URL.
@@ -146,9 +155,8 @@ pub fn write(asked: &Flags, url: &str) -> Result<()> {
     let is_new = !stead_backup_format::schedules::has_succeeded(&asked.cluster.data_dir, url);
     let (mut access, _) = open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), is_new)?;
     // Credentials on the command line bring no mode.
-    let modes = declared_modes(Client::new(&asked.cluster.data_dir), &access)?;
-    if access.mode == Mode::ReadWrite && !modes.is_empty() && !modes.contains(&Mode::ReadWrite) {
-        access.mode = if modes.contains(&Mode::AppendOnly) { Mode::AppendOnly } else { Mode::ReadOnly };
+    if access.mode == Mode::ReadWrite {
+        access.mode = widest_mode(Client::new(&asked.cluster.data_dir), &access)?;
     }
     ensure!(access.mode != Mode::ReadOnly, ReadOnly(url.into()));
     let retention = retention_of(asked);
