@@ -312,7 +312,8 @@ pub trait VolumeStore {
     /// Gives a volume of this node its first identity, keeps its owner up to date, and opens it when that is allowed.
     fn update(&mut self, name: &str, expected: &Expected) -> Result<()> {
         // A restored copy is what the administrator has asked for.
-        if let Some(own) = self.identity(name)?.filter(|own| own.is_whole() && !own.is_given_up)
+        if !expected.given_up.is_empty()
+            && let Some(own) = self.identity(name)?.filter(|own| own.is_whole() && !own.is_given_up)
             && expected.given_up.contains(&own.token)
         {
             self.give_up(name, &own.token)?;

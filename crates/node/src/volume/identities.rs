@@ -149,15 +149,16 @@ fn expected(volume: &Object, node: &str, epoch: &str) -> Expected {
     };
     // During an adoption the volume is about to leave this node, where its copy has to keep its name.
     let dismissed = identity::dismissed(volume.meta.annotation(DISMISSED)).remove(node);
+    let record = Record::of(volume);
     Expected {
         uid: volume.meta.uid.clone(),
         claim: claim.unwrap_or_default(),
         is_released: volume.meta.is_deleting() || matches!(phase, Some("Released" | "Failed")),
         least_generation: Replicas::of(volume).map_or(0, |replicas| replicas.term.saturating_add(1)),
-        recorded: Record::of(volume).map(|record| record.identity),
-        is_recorded_elsewhere: Record::of(volume).is_some_and(|record| record.node != node),
-        in_use_until: Record::of(volume).and_then(|record| record.in_use_until),
-        given_up: Record::of(volume).map(|record| record.given_up).unwrap_or_default(),
+        is_recorded_elsewhere: record.as_ref().is_some_and(|record| record.node != node),
+        in_use_until: record.as_ref().and_then(|record| record.in_use_until),
+        given_up: record.as_ref().map(|record| record.given_up.clone()).unwrap_or_default(),
+        recorded: record.map(|record| record.identity),
         opening,
         is_adopted: volume.meta.annotation(ADOPT) == Some(node),
         dismissed: dismissed.filter(|_| volume.meta.annotation(ADOPT).is_none()),
