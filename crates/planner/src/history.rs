@@ -8,13 +8,14 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use stead_json::Value;
+use stead_kinds::persistentvolume::identity::Record;
 use stead_kinds::stead::set_backup::BackupStatus;
 
 use crate::claims::Claims;
 use crate::clusters::Identity;
 use crate::listing::Backup;
 
-/// On a claim: its [`History`].
+/// On a claim: its [`History`]. On a volume: the history that its claim is to get with an adoption.
 pub const RESTORED: &str = "stead.local/restored-data";
 /// An annotation has the latest ones.
 const RESTORES_MAX: usize = 32;
@@ -53,6 +54,29 @@ impl History {
         self
     }
 
+    pub fn with_all(mut self, other: History) -> History {
+        self.0.extend(other.0);
+        self
+    }
+
+    /// Takes back each note that the claim has left the copy which it has open, as after an interrupted recovery or a
+    /// return to a retained volume. Places with backups only add notes, so the note is repeated without its token.
+    ///
+    /// The record has to be as new as the history, and no adoption may be under way.
+    pub fn corrected_by(mut self, record: &Record) -> History {
+        if record.identity.is_open() && record.given_up.is_empty() {
+            let wrong = self.0.iter().filter(|restore| restore.left.as_ref() == Some(&record.identity.token));
+            let corrections = Vec::from_iter(wrong.map(|restore| Restore { left: None, ..restore.clone() }));
+            self.0.extend(corrections);
+        }
+        self
+    }
+
+    /// The restores that have left a copy, the last one first.
+    fn departures(&self) -> impl Iterator<Item = &Restore> {
+        self.0.iter().rev().filter(|restore| !self.0.contains(&Restore { left: None, ..(*restore).clone() }))
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -84,13 +108,13 @@ impl History {
 
     /// The last moment at which the claim had the copy with this token.
     pub fn last_with(&self, token: &str) -> Option<Timestamp> {
-        let restore = self.0.iter().rfind(|restore| restore.left.as_deref() == Some(token))?;
+        let restore = self.departures().find(|restore| restore.left.as_deref() == Some(token))?;
         restore.at.checked_sub(SignedDuration::from_nanos(1)).ok()
     }
 
     /// The tokens of the copies that the claim has left.
     pub fn left(&self) -> Vec<String> {
-        self.0.iter().rev().filter_map(|restore| restore.left.clone()).take(RESTORES_MAX).collect()
+        self.departures().filter_map(|restore| restore.left.clone()).take(RESTORES_MAX).collect()
     }
 
     pub fn notes(self, cluster: &str, claim: &str) -> impl Iterator<Item = Note> {
@@ -157,10 +181,13 @@ impl Histories {
         self
     }
 
-    /// The history of a claim of a backup, with what has happened to it since.
-    pub fn of_claim(&self, name: &str, claim: &Value) -> History {
+    /// The history of a claim of a backup, with what has happened to it since. The record is of the same backup.
+    pub fn of_claim(&self, name: &str, claim: &Value, record: Option<&Record>) -> History {
         let created = claim["metadata"]["creationTimestamp"].as_str().and_then(|text| text.parse().ok());
         let mut history = History::of(claim);
+        if let Some(record) = record {
+            history = history.corrected_by(record);
+        }
         history.0.extend(self.since(name, created));
         history
     }
@@ -208,6 +235,28 @@ mod tests {
         assert_eq!(given_up(&first.clone().with(restore(4, 8))), [5, 6, 7]);
         let returned = Restore { to: first.last_with("t5").unwrap(), at: at(8), left: None };
         assert_eq!(given_up(&first.with(returned)), [5, 6, 7]);
+    }
+
+    #[test]
+    fn a_copy_that_the_claim_is_seen_with_later_was_not_left() {
+        use stead_kinds::persistentvolume::identity::{Identity, State};
+        let record = |state| Record::new("a", Identity { token: "t5".into(), state, ..Identity::default() });
+        let noted = History::default().with(restore(1, 5));
+        let all = Histories::default().with_own(&noted.clone().notes("", "shop/data").collect());
+        let claim =
+            |history: &History| stead_json::json!({"metadata": {"annotations": {RESTORED: history.to_string()}}});
+
+        let corrected = all.of_claim("shop/data", &claim(&noted), Some(&record(State::Open)));
+        assert_eq!((corrected.left(), corrected.last_with("t5")), (vec![], None));
+        assert_eq!(given_up(&corrected), [2, 3, 4]);
+        assert_eq!(corrected.with(Restore { left: Some("t5".into()), ..restore(7, 9) }).left(), ["t5"]);
+
+        let waiting = Record { given_up: noted.left(), ..record(State::Open) };
+        for (saved, record) in
+            [(&History::default(), record(State::Open)), (&noted, record(State::Gone)), (&noted, waiting)]
+        {
+            assert_eq!(all.of_claim("shop/data", &claim(saved), Some(&record)).left(), ["t5"]);
+        }
     }
 
     #[test]

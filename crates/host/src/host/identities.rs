@@ -44,6 +44,15 @@ pub fn forget(volumes: &Path, name: &str) -> io::Result<()> {
     Ok(())
 }
 
+/// Gives restored data the name of a volume. A lost directory may have left its identity there, whose token names
+/// writes that the backup lacks. Without it, the node draws a new token.
+pub fn install_restored(unpacked: &Path, path: &Path) -> io::Result<()> {
+    if !exists(path)? {
+        forget(path.parent().unwrap_or(path), name_of(path))?;
+    }
+    stead_io::files::rename(unpacked, path).map_err(|error| io::Error::other(format!("{error:#}")))
+}
+
 impl Host {
     fn read_volumes(&self) -> io::Result<Store<'_>> {
         volumes_disk::require(&self.paths.volumes())?;

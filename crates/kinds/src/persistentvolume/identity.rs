@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use stead_api::Object;
+use stead_json::Value;
 
 /// On a volume, by its node: the [`Record`].
 pub const RECORD: &str = "stead.local/identity";
@@ -147,6 +148,11 @@ impl Record {
     /// A record does not count on an object that was made from the manifest of another.
     pub fn of(volume: &Object) -> Option<Record> {
         parse::<Record>(volume, RECORD).filter(|record| record.identity.uid == volume.meta.uid)
+    }
+
+    /// The record in a volume as JSON, whichever object it was written for.
+    pub fn of_value(volume: &Value) -> Option<Record> {
+        serde_json::from_str(volume["metadata"]["annotations"][RECORD].as_str()?).ok()
     }
 
     pub fn text(&self) -> String {

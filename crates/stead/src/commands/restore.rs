@@ -416,7 +416,9 @@ fn replace_objects(asked: &Restore, guard: Guard) -> Result<()> {
     objects::adapt(&record.join(exported::FILE), &changes)?;
     files::rename(&record.join(exported::FILE), &data_dir.join(exported::FILE))?;
     let store = data_dir.join("store");
-    let aside = data_dir.join(format!("store.replaced-{}", jiff::Timestamp::now().as_second()));
+    let mut names =
+        (jiff::Timestamp::now().as_second()..).map(|second| data_dir.join(format!("store.replaced-{second}")));
+    let aside = names.find(|path| !path.exists()).unwrap_or_default();
     // Either file would tell the next start that a store is missing by accident.
     let _ = fs::remove_file(stead_store_disk::disk::witness_path(&store));
     let _ = fs::remove_file(data_dir.join("kubeconfig"));

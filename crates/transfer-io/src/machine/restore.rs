@@ -71,7 +71,7 @@ impl<'a> Restorer<'a> {
 
     pub fn install(&mut self, node: &str, name: &str) -> Result<()> {
         let to = host(self.server, node)?.volume_path(name)?;
-        stead_io::files::rename(&self.workspace()?.beside_volume(node, name)?.join(name), &to)
+        Ok(stead_host::install_restored(&self.workspace()?.beside_volume(node, name)?.join(name), &to)?)
     }
 
     pub fn refill(&mut self, refill: &Refill, workspace: Option<&str>) -> Result<()> {

@@ -9,7 +9,7 @@ use stead_backup_restic::{Access, Run, Task};
 use stead_client::Client;
 use stead_control::names::CLAIM;
 use stead_json::{Value, json};
-use stead_kinds::persistentvolume::identity::{RECORD, Record};
+use stead_kinds::persistentvolume::identity::Record;
 use stead_planner::claims::name_of;
 use stead_planner::history::{History, Notes, RESTORED, Restore};
 
@@ -26,7 +26,15 @@ pub fn in_directory(directory: &Path) -> Result<Notes> {
     if !file.try_exists()? {
         return Ok(Notes::new());
     }
-    serde_json::from_slice(&std::fs::read(&file)?).with_context(|| format!("read {}", file.display()))
+    let bytes = std::fs::read(&file).with_context(|| format!("read {}", file.display()))?;
+    // The crash that calls for a restore may have damaged the file. The next note replaces it.
+    Ok(serde_json::from_slice(&bytes).unwrap_or_else(|error| {
+        complain!(
+            "stead: {} is damaged ({error}), so data that you gave up in an earlier restore may count as current",
+            file.display()
+        );
+        Notes::new()
+    }))
 }
 
 pub fn in_repository(access: &Access) -> Result<Notes> {
@@ -35,14 +43,21 @@ pub fn in_repository(access: &Access) -> Result<Notes> {
 
 /// The token of the copy that a volume has now.
 pub fn token_of(volume: &Value) -> Option<String> {
-    let record: Record = serde_json::from_str(volume["metadata"]["annotations"][RECORD].as_str()?).ok()?;
-    Some(record.identity.token).filter(|token| !token.is_empty())
+    Some(Record::of_value(volume)?.identity.token).filter(|token| !token.is_empty())
 }
 
-/// Records that a claim has got the data of a time, or with `None` data that none of its backups has.
+/// The note that a claim gets the data of a time now, or with `None` data that none of its backups has.
+pub fn change_to(to: Option<Timestamp>, left: Option<String>) -> Restore {
+    Restore { to: to.unwrap_or(Timestamp::UNIX_EPOCH), at: stead_io::clock::now(), left }
+}
+
+/// See [`change_to`].
 pub fn add_to_claim(client: Client, claim: &Key, to: Option<Timestamp>, left: Option<String>) -> Result<()> {
-    let restore = Restore { to: to.unwrap_or(Timestamp::UNIX_EPOCH), at: stead_io::clock::now(), left };
-    let history = History::of(&client.object(claim)?.unwrap_or_default()).with(restore);
+    extend_history(client, claim, History::default().with(change_to(to, left)))
+}
+
+pub fn extend_history(client: Client, claim: &Key, more: History) -> Result<()> {
+    let history = History::of(&client.object(claim)?.unwrap_or_default()).with_all(more);
     client.patch_object(claim, &json!({"metadata": {"annotations": {RESTORED: history.to_string()}}}))
 }
 

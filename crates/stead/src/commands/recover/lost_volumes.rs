@@ -46,9 +46,7 @@ pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Res
     let fillings = asked.along.iter().map(|claim| (claim.clone(), Filling::From(entry))).collect();
     let mut along = InPlace::prepare(client, &fillings)?;
     along.command = Some(format!("stead recover{}", stead_client::profile::place(data_dir)));
-    // A directory that is filled again in its old place keeps its token, so no copy is left behind.
-    let may_return = asked.from != *onto || disks::disk_of(name).is_some();
-    let left = client.object(&Key::new(VOLUME, "", name))?.as_ref().and_then(notes::token_of).filter(|_| may_return);
+    let left = client.object(&Key::new(VOLUME, "", name))?.as_ref().and_then(notes::token_of);
     keep_address(client, entry, &key_of(&asked.claim))?;
     // The pod cannot start before it has the lost volume, so it never sees claims of two moments.
     let take_along = || {
@@ -84,7 +82,7 @@ pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Res
         relocate(client, asked)?;
         take_along()?;
         replace_running_pods(client, asked)?;
-        stead_io::files::rename(&unpacked, &disks::path_of(&volumes, name))?;
+        stead_host::install_restored(&unpacked, &disks::path_of(&volumes, name))?;
     }
     // This also opens the copy on a node that the volume has once left.
     let annotations = json!({ADOPT: onto, DIRECTORY_ERROR: null});
@@ -131,7 +129,7 @@ fn relocate(client: Client, asked: &VolumeRestore) -> Result<()> {
     let key = Key::new(VOLUME, "", &asked.volume);
     let has_node = client.object(&Key::new(NODE, "", &asked.from))?.is_some();
     let before = client.object(&key)?.unwrap_or_default();
-    let record = serde_json::from_str::<Record>(before["metadata"]["annotations"][RECORD].as_str().unwrap_or_default());
+    let record = Record::of_value(&before);
     let is_lost = |volume: &Value| {
         let annotations = &volume["metadata"]["annotations"];
         *node_of(volume) == *asked.from
@@ -149,7 +147,7 @@ fn relocate(client: Client, asked: &VolumeRestore) -> Result<()> {
         std::thread::sleep(POLL_EVERY);
     }
     // The node counts on from the recorded generation, which the adoption has dropped.
-    let Ok(Record { identity, .. }) = record else { return Ok(()) };
+    let Some(Record { identity, .. }) = record else { return Ok(()) };
     let record = Record::new(&asked.onto, Identity { state: State::Gone, ..identity });
     client.patch_object(&key, &json!({"metadata": {"annotations": {RECORD: record.text()}}}))
 }

@@ -147,14 +147,21 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
 }
 
 fn histories_by_volume(file: &Path, known: &Histories) -> Result<BTreeMap<String, History>> {
-    let mut histories = BTreeMap::new();
+    let mut objects = Objects::new();
     for line in BufReader::new(File::open(file)?).lines().skip(1) {
         if let (key, Some(json)) = exported::object_of(&line?)?
-            && key.kind == CLAIM
+            && [CLAIM, VOLUME].contains(&key.kind)
         {
-            let claim: Value = serde_json::from_slice(&json)?;
-            histories.insert(volume_key(&claim).name.to_string(), known.of_claim(&name_of(&key), &claim));
+            objects.insert(key, serde_json::from_slice(&json)?);
         }
+    }
+    let mut histories = BTreeMap::new();
+    for (key, claim) in objects.iter().filter(|(key, _)| key.kind == CLAIM) {
+        let volume = volume_key(claim);
+        let settled =
+            objects.get(&volume).filter(|volume| volume["metadata"]["annotations"][identity::ADOPT].is_null());
+        let record = settled.and_then(Record::of_value);
+        histories.insert(volume.name.to_string(), known.of_claim(&name_of(key), claim, record.as_ref()));
     }
     histories.retain(|_, history| !history.is_empty());
     Ok(histories)
@@ -170,19 +177,15 @@ fn recall_choices(key: &Key, value: &mut Value, histories: &BTreeMap<String, His
         }
     } else if key.kind == VOLUME
         && let Some(history) = histories.get(&*key.name)
-        && let Some(record) = saved_record(value)
+        && let Some(record) = Record::of_value(value)
     {
         value["metadata"]["annotations"][identity::RECORD] =
             json!(Record { given_up: history.left(), ..record }.text());
     }
 }
 
-fn saved_record(volume: &Value) -> Option<Record> {
-    serde_json::from_str(volume["metadata"]["annotations"][identity::RECORD].as_str()?).ok()
-}
-
 pub fn saved_identity(volume: &Value) -> Identity {
-    saved_record(volume).map(|record| record.identity).unwrap_or_default()
+    Record::of_value(volume).map(|record| record.identity).unwrap_or_default()
 }
 
 /// What the nodes had reported at the time of the backup must not count, also where the start begins no roll call.
@@ -278,7 +281,7 @@ fn adapt_volume(volume: &mut Value, place: Option<&PathBuf>, heir: Option<&str>,
         source["path"] = json!(place);
     }
     let Some(annotations) = volume["metadata"].get_mut("annotations") else { return };
-    for name in [SEALED, identity::ADOPT, identity::NOTICE] {
+    for name in [SEALED, identity::ADOPT, identity::NOTICE, RESTORED] {
         put(annotations, name, None);
     }
     if place.is_some() {

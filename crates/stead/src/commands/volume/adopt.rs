@@ -1,7 +1,8 @@
 //! `stead volume adopt`: gives a directory without a claim to a new one, or chooses among the copies of a volume.
 //!
 //! Guarantees: it writes only objects, and can be repeated after an interruption. An orphan gets the policy Retain.
-//! The data that the claim had before is kept.
+//! The data that the claim had before is kept. One write to the volume has both the choice and the note for the claim's
+//! history, so an interruption leaves both or neither.
 
 use std::fs::File;
 use std::path::Path;
@@ -15,7 +16,7 @@ use stead_client::Client;
 use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, STORAGE_CLASS, VOLUME, VOLUMES_DIRECTORY};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::{self, DIRECTORY_MADE};
-use stead_kinds::persistentvolume::identity::{ADOPT, DISMISSED};
+use stead_kinds::persistentvolume::identity::{ADOPT, DISMISSED, Record, State};
 use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
 use stead_kinds::persistentvolume::{SHARED_FROM, disks};
@@ -68,31 +69,56 @@ pub fn run(asked: &Adopt) -> Result<()> {
     notes::spread(client, None)
 }
 
+/// The note for the history of the volume's claim. It is empty if the claim keeps its data.
+///
 /// The backups since the claim has left this copy have other data. If nobody knows when that was, all of them may.
-fn note_change(client: Client, claim: &Key, chosen: &Data, volume: &Value, all: &[Data]) -> Result<()> {
-    let history = History::of(&client.object(claim)?.unwrap_or_default());
-    let recorded = notes::token_of(volume);
+fn note_of_change(history: &History, chosen: &Data, volume: &Value, all: &[Data]) -> History {
+    let is_left =
+        |record: Record| record.identity.state != State::Restored && record.given_up.contains(&record.identity.token);
     // Restored objects can name a copy that the claim has left since. Taking the other one then changes nothing.
     let is_record_outdated = passed_over(chosen, all).any(|other| other.kind == Kind::Claim && other.is_given_up)
-        || recorded.as_ref().is_some_and(|token| history.last_with(token).is_some());
+        || Record::of_value(volume).is_some_and(is_left);
     let left_at = history.last_with(&chosen.token);
     let is_present = matches!(chosen.kind, Kind::Claim | Kind::Newer) || is_record_outdated && left_at.is_none();
     if is_present && !chosen.is_given_up {
-        return Ok(());
+        return History::default();
     }
-    let rival = passed_over(chosen, all).find(|other| !other.is_given_up).map(|other| other.token.clone());
-    notes::add_to_claim(client, claim, left_at, if chosen.kind == Kind::Claim { rival } else { recorded })
+    let left = if chosen.kind == Kind::Claim || is_record_outdated {
+        passed_over(chosen, all).find(|other| !other.is_given_up).map(|other| other.token.clone())
+    } else {
+        notes::token_of(volume)
+    };
+    History::default().with(notes::change_to(left_at, left))
+}
+
+/// Gives a claim another copy of its volume.
+fn change_copy(client: Client, claim: &Key, chosen: &Data, volume: &Value, all: &[Data]) -> Result<()> {
+    let note = note_of_change(&History::of(&client.object(claim)?.unwrap_or_default()), chosen, volume, all);
+    let mut patch = choice(volume, chosen, all);
+    attach(&mut patch, &note);
+    client.patch_object(&Key::new(VOLUME, "", &chosen.directory), &patch)?;
+    deliver(client, claim, note)
+}
+
+/// The controller moves the note from the volume to its claim.
+fn attach(volume: &mut Value, note: &History) {
+    if !note.is_empty() {
+        volume["metadata"]["annotations"][RESTORED] = json!(note.to_string());
+    }
+}
+
+/// A server of an earlier release leaves the note on the volume.
+fn deliver(client: Client, claim: &Key, note: History) -> Result<()> {
+    if note.is_empty() { Ok(()) } else { notes::extend_history(client, claim, note) }
 }
 
 /// Chooses the second copy of a claim, if this node has one.
 fn choose_along<'a>(client: Client, claim: &Key, node: &str, all: &'a [Data]) -> Result<Option<&'a Data>> {
     for data in all.iter().filter(|data| data.node == node && matches!(data.kind, Kind::Diverged | Kind::Newer)) {
-        let key = Key::new(VOLUME, "", &data.directory);
-        if let Some(volume) = client.object(&key)?
+        if let Some(volume) = client.object(&Key::new(VOLUME, "", &data.directory))?
             && bound_claim(&volume).as_ref() == Some(claim)
         {
-            note_change(client, claim, data, &volume, all)?;
-            client.patch_object(&key, &choice(&volume, data, all))?;
+            change_copy(client, claim, data, &volume, all)?;
             return Ok(Some(data));
         }
     }
@@ -189,9 +215,10 @@ fn adopt_orphan(client: Client, asked: &Adopt, data: &Data) -> Result<Key> {
     let occupant = Occupant::confirm(client, &claim, &volume, asked.yes)?;
     if let Some(occupant) = &occupant {
         occupant.fit(&mut volume["spec"]);
+        attach(&mut volume, &inherited_history(client, &claim, data)?);
     }
     ensure!(client.create_object(VOLUME, &volume, MANAGER)?, "somebody else has adopted it meanwhile");
-    create_claim(client, &claim, &volume, &data.token, occupant)?;
+    create_claim(client, &claim, &volume, occupant)?;
     Ok(claim)
 }
 
@@ -219,15 +246,14 @@ fn choose_copy(client: Client, asked: &Adopt, data: &Data, volume: &Value, all: 
     ensure!(volume["metadata"]["deletionTimestamp"].is_null(), "volume {name} is being deleted");
     let is_same_size = asked.size.as_ref().is_none_or(|size| spec["capacity"]["storage"] == **size);
     ensure!(is_same_size && (!asked.block || spec["volumeMode"] == "Block"), "volume {name} has another size or mode");
-    let key = Key::new(VOLUME, "", name);
-    let mut patch = choice(volume, data, all);
     if let Some(own) = bound_claim(volume) {
         let is_same_claim = asked.claim.as_ref().is_none_or(|text| claim_key(text) == own);
         ensure!(is_same_claim, "volume {name} belongs to claim {}/{}", own.namespace, own.name);
-        note_change(client, &own, data, volume, all)?;
-        client.patch_object(&key, &patch)?;
+        change_copy(client, &own, data, volume, all)?;
         return Ok(own);
     }
+    let key = Key::new(VOLUME, "", name);
+    let mut patch = choice(volume, data, all);
     let claim = new_claim_key(asked, data)?;
     client.check_object(CLAIM, &claim_for(&claim, volume), MANAGER)?;
     let occupant = Occupant::confirm(client, &claim, volume, asked.yes)?;
@@ -238,15 +264,10 @@ fn choose_copy(client: Client, asked: &Adopt, data: &Data, volume: &Value, all: 
     patch["spec"]["claimRef"]["resourceVersion"] = Value::Null;
     if let Some(occupant) = &occupant {
         occupant.fit(&mut patch["spec"]);
+        attach(&mut patch, &inherited_history(client, &claim, data)?);
     }
     client.patch_object(&key, &patch)?;
-    create_claim(
-        client,
-        &claim,
-        &client.object(&key)?.context("the volume was deleted meanwhile")?,
-        &data.token,
-        occupant,
-    )?;
+    create_claim(client, &claim, &client.object(&key)?.context("the volume was deleted meanwhile")?, occupant)?;
     Ok(claim)
 }
 
@@ -260,20 +281,23 @@ fn new_claim_key(asked: &Adopt, data: &Data) -> Result<Key> {
     Ok(claim_key(text))
 }
 
-fn create_claim(client: Client, key: &Key, volume: &Value, token: &str, occupant: Option<Occupant>) -> Result<()> {
+/// The history of the claim that is replaced, with the change to this copy. A set may make the claim anew without it.
+fn inherited_history(client: Client, claim: &Key, chosen: &Data) -> Result<History> {
+    let Some(predecessor) = client.object(claim)? else { return Ok(History::default()) };
+    let left = client.object(&volume_key(&predecessor))?.as_ref().and_then(notes::token_of);
+    let history = History::of(&predecessor);
+    let created = predecessor["metadata"]["creationTimestamp"].as_str().and_then(|text| text.parse().ok());
+    let change = notes::change_to(history.last_with(&chosen.token).or(created), left);
+    Ok(history.with(change))
+}
+
+fn create_claim(client: Client, key: &Key, volume: &Value, occupant: Option<Occupant>) -> Result<()> {
     let mut claim = claim_for(key, volume);
-    let predecessor = client.object(key)?.filter(|_| occupant.is_some());
     if let Some(occupant) = occupant {
         occupant.make_way_for(client, &mut claim)?;
     }
     client.create_object(CLAIM, &claim, MANAGER).context("the volume is reserved, but its claim was refused")?;
-    // A set may have made the claim anew before this command, so the record is written afterwards.
-    let Some(predecessor) = predecessor else { return Ok(()) };
-    let left = client.object(&volume_key(&predecessor))?.as_ref().and_then(notes::token_of);
-    let history = History::of(&predecessor);
-    client.patch_object(key, &json!({"metadata": {"annotations": {RESTORED: history.to_string()}}}))?;
-    let created = predecessor["metadata"]["creationTimestamp"].as_str().and_then(|text| text.parse().ok());
-    notes::add_to_claim(client, key, history.last_with(token).or(created), left)
+    deliver(client, key, History::of(volume))
 }
 
 fn reference_to(claim: &Key) -> Value {

@@ -7,6 +7,7 @@
 //!   if no token was recorded.
 //! - Only the volume's own node can show that a copy is superseded. Copies that have diverged are kept and named.
 //! - A copy that the cluster has left is marked on its own disk, so that no restored objects start pods on it.
+//! - The claim's history gets the note of an adoption in the step that begins it, and calls no copy in use left.
 //! - A node that lies about its copy has none deleted but the one that was sent to it, or a restored one.
 
 #[cfg(test)]
@@ -22,12 +23,14 @@ use stead_kinds::persistentvolume::identity::{
 };
 use stead_kinds::persistentvolume::moves::{self, Move, SEALED};
 use stead_planner::copies::{Age, Disposal, compare, judge_stale};
+use stead_planner::history::{History, RESTORED};
 use stead_store::Event;
 
 use super::directory;
 use super::users::{self, ready_node};
 use crate::controllers::cluster::garbage::pods::is_out_of_service;
-use crate::facts::names::{LEASE, NAMESPACE, NODE, NODE_LEASES, VOLUME, VOLUME_MOVE};
+use crate::facts::matching::claim_uid;
+use crate::facts::names::{CLAIM, LEASE, NAMESPACE, NODE, NODE_LEASES, VOLUME, VOLUME_MOVE};
 use crate::facts::state::is_node_ready;
 use crate::index::links::Link;
 use crate::plan::lookup::claim_of_volume;
@@ -362,12 +365,37 @@ fn forget_spent_dismissal(view: &View, volume: &Object, value: &mut Value) {
     }
 }
 
+/// Moves the note of an adoption from the volume to its claim, and corrects the notes that the volume disproves.
+fn update_history(view: &View, volume: &Object, value: &mut Value, plan: &mut Plan) {
+    // Until the volume is bound, the claim of that name may be the one that it is to replace.
+    let Some(claim) = claim_of_volume(view, volume).filter(|_| claim_uid(volume).is_some()) else { return };
+    let history_of = |object: &Object| History::parse(object.meta.annotation(RESTORED).unwrap_or_default());
+    let known = history_of(claim);
+    let mut history = known.clone().with_all(history_of(volume));
+    annotate(value, RESTORED, None);
+    if history.is_empty() {
+        return;
+    }
+    if volume.meta.annotation(ADOPT).is_none()
+        && let Some(record) = Record::of(volume).filter(|record| is_current(view, volume, record))
+    {
+        history = history.corrected_by(&record);
+    }
+    let text = history.to_string();
+    if text != known.to_string() {
+        let mut changed = claim.value();
+        annotate(&mut changed, RESTORED, Some(text));
+        plan.update(CLAIM, changed);
+    }
+}
+
 fn carry_out(view: &View, volume: &Object, decision: Decision) -> Plan {
     let mut plan = Plan::none();
     let about = claim_of_volume(view, volume).map_or(&volume.key, |claim| &claim.key);
     let mut value = volume.value();
     annotate(&mut value, NOTICE, None);
     forget_spent_dismissal(view, volume, &mut value);
+    update_history(view, volume, &mut value, &mut plan);
     match decision {
         Decision::Nothing => {}
         Decision::Notice(text) => {

@@ -192,3 +192,44 @@ fn a_copy_that_the_cluster_has_left_is_marked_and_never_followed() {
     world.put(VOLUME, volume);
     assert!(decision(&world).starts_with("node b has another copy"));
 }
+
+/// What the claim's history becomes, and whether the volume still has a note then.
+fn history_after(mut world: World, claim_uid: &str, known: &str, annotations: &[(&str, &str)]) -> (String, bool) {
+    let meta = json!({"namespace": "shop", "name": "data", "uid": "c1", "annotations": {RESTORED: known}});
+    world.put(CLAIM, json!({"metadata": meta}));
+    let mut volume = world.view().get(VOLUME, "", "v").unwrap().value();
+    volume["spec"]["claimRef"] = json!({"namespace": "shop", "name": "data", "uid": claim_uid});
+    for (name, text) in annotations {
+        annotate(&mut volume, name, Some(text.to_string()));
+    }
+    world.put(VOLUME, volume);
+    for action in reconcile(&world.view(), &Key::new(VOLUME, "", "v")).actions {
+        let crate::plan::Action::Update { value, .. } = action else { panic!("{action:?}") };
+        let kind = if value["metadata"]["name"] == "v" { VOLUME } else { CLAIM };
+        world.put(kind, value);
+    }
+    let view = world.view();
+    let history = view.get(CLAIM, "shop", "data").unwrap().meta.annotation(RESTORED).unwrap();
+    (history.to_owned(), view.get(VOLUME, "", "v").unwrap().meta.annotation(RESTORED).is_some())
+}
+
+const LEAVING_FIRST: &str = "1970-01-01T00:00:00Z at 1970-01-02T00:00:00Z leaving first";
+
+#[test]
+fn the_note_of_an_adoption_reaches_its_claim_without_the_command() {
+    let world = || cluster(first(State::Open), Some(second()));
+    let choice = [(ADOPT, "b"), (RESTORED, LEAVING_FIRST)];
+    assert_eq!(history_after(world(), "c1", "", &choice), (LEAVING_FIRST.into(), false));
+    // The claim that an adopted volume is to replace has the same name.
+    assert_eq!(history_after(world(), "", "", &choice), (String::new(), true));
+}
+
+#[test]
+fn a_copy_in_use_does_not_stay_noted_as_left() {
+    let left = |world: World| History::parse(&history_after(world, "c1", LEAVING_FIRST, &[]).0).left();
+    assert_eq!(left(cluster(first(State::Open), None)), [""; 0]);
+    assert_eq!(left(cluster(first(State::Gone), None)), ["first"]);
+    let mut restored = cluster(first(State::Open), None);
+    report(&mut restored, "a", "yesterday", None);
+    assert_eq!(left(restored), ["first"]);
+}
