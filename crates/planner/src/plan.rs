@@ -2,7 +2,8 @@
 //!
 //! Guarantees: the claims of a pod come from one point. Among the points that have most of them, the choice is, in this
 //! order: one whose drill has not failed; one whose data no restore has given up; if the whole application is restored,
-//! one that lacks none of its replicas; the newest. Each newer point that is passed over is named.
+//! one that lacks none of its replicas; the newest. Each newer point that is passed over is named, and so is an
+//! application whose replicas come from different points.
 
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,19 @@ pub struct Plan<'a> {
     /// The wanted claims that get no data.
     pub lost: BTreeSet<String>,
     pub passed_over: Vec<PassedOver<'a>>,
+    pub splits: Vec<Split<'a>>,
+}
+
+/// A point from which a whole application is restored, except for a replica that goes back further.
+#[derive(Debug)]
+pub struct Split<'a> {
+    pub application: Target,
+    pub newer: &'a Point,
+    /// The claim that goes back furthest, and its point.
+    pub claim: String,
+    pub older: &'a Point,
+    /// Why that claim does not take the newer point.
+    pub why: Doubt,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -85,6 +99,19 @@ impl fmt::Display for PassedOver<'_> {
     }
 }
 
+impl fmt::Display for Split<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Split { application, newer, claim, older, why } = self;
+        let application = application.arguments();
+        write!(
+            f,
+            "the replicas of {application} come from DIFFERENT moments, and may not fit together: claim {claim} passes \
+             over {newer}, {why}; `stead restore {application} --backup {}` takes all from the older one",
+            older.id
+        )
+    }
+}
+
 /// The claims that a target has had, as the newest point of each of its applications shows them.
 pub fn claims_of(points: &[&Point], target: &Target) -> Claims {
     let mut newest_first = points.to_vec();
@@ -140,6 +167,7 @@ pub fn plan<'a>(points: &[&'a Point], claims: &Claims, is_wanted: &dyn Fn(&str) 
         for group in groups.values().filter(|group| group.iter().any(|member| member.is_wanted)) {
             plan.add_group(group, &together);
         }
+        plan.add_split(groups, &together);
     }
     plan
 }
@@ -251,6 +279,22 @@ impl<'a> Plan<'a> {
         if let Some(point) = points.iter().find(|point| !is_own(point)).filter(|_| !is_heir || chosen.is_none()) {
             self.pass_over(point, application, Doubt::OfEarlierClaim);
         }
+    }
+
+    fn add_split(&mut self, groups: &BTreeMap<&str, Vec<Member>>, together: &[&Member]) {
+        let mut taken: Vec<(&Member, &'a Point)> = Vec::new();
+        for member in together {
+            taken.extend(self.sources.get(member.name).map(|source| (*member, source.point)));
+        }
+        taken.sort_by_key(|(_, point)| point.time);
+        let (Some(&(member, older)), Some(&(_, newer))) = (taken.first(), taken.last()) else { return };
+        if older.time == newer.time || !member.is_in(newer) {
+            return;
+        }
+        let why = Flaws::of(newer, &groups[member.claim.group.as_str()], together).worst();
+        let application = member.claim.application.clone();
+        let why = why.unwrap_or(Doubt::LacksReplicas);
+        self.splits.push(Split { application, newer, claim: member.name.into(), older, why });
     }
 
     fn pass_over(&mut self, point: &'a Point, application: &Target, why: Doubt) {

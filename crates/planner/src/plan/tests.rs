@@ -103,6 +103,20 @@ fn an_earlier_claim_of_the_name_counts_only_if_it_was_restored() {
 }
 
 #[test]
+fn replicas_that_come_from_different_points_are_named() {
+    let points = [point(1, ALL), point(2, ALL)];
+    let mut all = claims("db", ALL);
+    let splits = |all: &Claims, wanted: &str| {
+        let plan = plan(&Vec::from_iter(&points), all, &|name| wanted.contains(name));
+        Vec::from_iter(plan.splits.iter().map(|one| (one.claim.clone(), one.older.time, one.newer.time, one.why)))
+    };
+    assert_eq!(splits(&all, ALL), []);
+    all.get_mut("wal-0").unwrap().history = History::default().with(Restore { to: at(1), at: at(5), left: None });
+    assert_eq!(splits(&all, ALL), [("data-0".to_owned(), at(1), at(2), Doubt::Undone)]);
+    assert_eq!(splits(&all, "data-0 wal-0"), []);
+}
+
+#[test]
 fn a_site_gets_younger_applications_back_but_not_deleted_ones() {
     let of_set = |second, set, names| Point {
         scope: Target::new("sts", "shop", set),

@@ -120,6 +120,59 @@ fn restored_objects_start_no_pod_on_a_copy_that_was_given_up() {
 }
 
 #[test]
+fn the_copy_that_a_claim_has_kept_or_got_back_is_not_given_up() {
+    let cluster = &with_database("kept");
+    let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    let identity = format!("data/nodes/node-0/volumes/.identities/{volume}");
+    let token = || {
+        cluster.eventually(&format!("test -e {identity}"));
+        cluster.sh(&format!("jq -j .token {identity}")).ok()
+    };
+    let goes_on_with = |objects: &str| {
+        cluster.stead("down").ok();
+        cluster.stead(&format!("restore {objects} --keep-volumes")).ok();
+        cluster.start("").ok();
+        runs_with(cluster, "node-0", "monday");
+    };
+    let lost = token();
+    cluster.stead("backup before.tar --volumes").ok();
+    cluster.sh(&format!("stead down --data-dir data && rm -r data/nodes/node-0/volumes/{volume}")).ok();
+    cluster.start("").ok();
+    cluster.eventually("stead recover --from before.tar --yes --data-dir data | grep 'done: restore claim'");
+    runs_with(cluster, "node-0", "monday");
+    assert_ne!(token(), lost);
+    goes_on_with("before.tar");
+
+    // Earlier releases kept the token in such a recovery, and yet noted it as left.
+    let now = jiff::Timestamp::now();
+    cluster
+        .kubectl(&format!(
+            "annotate --overwrite pvc data-db-0 'stead.local/restored-data={now} at {now} leaving {}'",
+            token()
+        ))
+        .ok();
+    cluster.stead("backup after.tar").ok();
+    goes_on_with("after.tar");
+
+    cluster.sh("echo damage > data/.stead-restores.json").ok();
+    goes_on_with("before.tar");
+}
+
+#[test]
+fn replicas_come_from_two_histories_only_by_the_id_of_the_plan() {
+    let cluster = &sets::cluster("split", 1);
+    sets::roll_out(cluster, &sets::manifest(cluster, "db", &[]));
+    cluster.stead("backup sts/db").ok();
+    let first = cluster.value("setbackups", "{.items[0].metadata.name}");
+    cluster.stead("backup sts/db").ok();
+    cluster.stead(&format!("restore pvc/data-db-1 -n default --backup {first} --yes")).ok();
+    let refused = cluster.stead("restore sts/db --yes");
+    assert!(refused.code != 0 && refused.out.contains("DIFFERENT moments"), "{refused}");
+    cluster.stead(&format!("restore sts/db --backup {first} --yes")).ok();
+    assert!(!cluster.stead("restore sts/db --dry-run").ok().contains("DIFFERENT"));
+}
+
+#[test]
 fn a_node_that_passes_off_an_old_copy_has_the_real_one_set_aside_and_not_deleted() {
     let cluster = &with_database("old-copy");
     let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");

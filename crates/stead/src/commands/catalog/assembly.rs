@@ -97,6 +97,7 @@ impl Catalog {
     /// What a person has to know of a plan besides its sources.
     pub fn remarks(&self, plan: &Plan) -> Vec<String> {
         let mut remarks = Vec::from_iter(plan.passed_over.iter().map(ToString::to_string));
+        remarks.extend(plan.splits.iter().map(ToString::to_string));
         for (claim, Source { point, doubt }) in &plan.sources {
             remarks.extend(doubt.map(|doubt| format!("claim {claim} comes from {point}, {doubt}")));
         }

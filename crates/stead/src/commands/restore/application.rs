@@ -16,6 +16,7 @@ use stead_kinds::networkpolicy::separation::Separation;
 use stead_kinds::statefulset::addresses::Addresses;
 use stead_planner::application::references;
 use stead_planner::claims::{key_of, name_of, part_of};
+use stead_planner::plan::Doubt;
 use stead_planner::selection::{self, Objects, fresh};
 use stead_planner::target::Target;
 
@@ -271,6 +272,8 @@ impl<'a> Work<'a> {
         let catalog = self.assembly.catalog;
         if !catalog.troubles.is_empty() && catalog.query.backup.is_none() {
             Some("a place that cannot be read may have a newer backup")
+        } else if self.assembly.plan.splits.iter().any(|split| split.why == Doubt::Undone) {
+            Some("some replicas would get data of a time that you have given up for another replica")
         } else if self.outdated.iter().any(Outdated::forgets_leader) {
             Some("the restore point does not say which member led")
         } else {
