@@ -52,6 +52,14 @@ struct Home {
     created: Option<SystemTime>,
     /// MAC addresses would not do, because a container or a laptop changes them.
     machine_uuid: Option<String>,
+    /// The cluster that the last start has served. Its store may be lost when a restore needs to know that.
+    #[serde(default)]
+    cluster: Option<Identity>,
+}
+
+/// The cluster that has last run in a data directory. Earlier releases did not record it.
+pub fn last_cluster(dir: &Path) -> Option<Identity> {
+    serde_json::from_slice::<Home>(&std::fs::read(dir.join(HOME)).ok()?).ok()?.cluster
 }
 
 fn differ<T: PartialEq>(known: Option<T>, found: Option<T>) -> bool {
@@ -61,10 +69,11 @@ fn differ<T: PartialEq>(known: Option<T>, found: Option<T>) -> bool {
 /// Has to end before the server's jobs begin. The copy of one of several servers makes no second cluster.
 pub(crate) async fn renew_if_copied(server: &Server, config: &Config, dir: &Path) -> Result<()> {
     let file = dir.join(HOME);
-    let home = Home {
+    let mut home = Home {
         local_id: config.id.clone(),
         created: dir.metadata()?.created().ok(),
         machine_uuid: std::fs::read_to_string("/sys/class/dmi/id/product_uuid").ok(),
+        cluster: None,
     };
     let known = serde_json::from_slice::<Home>(&std::fs::read(&file).unwrap_or_default());
     if config.etcd.is_none()
@@ -78,6 +87,7 @@ pub(crate) async fn renew_if_copied(server: &Server, config: &Config, dir: &Path
             renew(server, Renewal { suspended_since: None, ..Renewal::new()? }).await?;
         }
     }
+    home.cluster = server.plane.head().store.snapshot.get(&cluster::key()).map(|namespace| of(&namespace.value()));
     // A server has to start on a full disk.
     if let Err(error) = stead_io::files::write_private(&file, &serde_json::to_vec(&home)?) {
         tracing::warn!("{error:#}");

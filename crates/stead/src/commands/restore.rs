@@ -412,7 +412,9 @@ fn replace_objects(asked: &Restore, guard: Guard) -> Result<()> {
     );
     guard(&record)?;
     let histories = histories.with_own(&notes::in_directory(data_dir)?);
-    let changes = Changes { histories, takes_over: asked.is_for_recovery, ..Changes::default() };
+    // It may have been restored once already since this backup, and has then written later backups under another id.
+    let predecessor = stead_serve::recovery::renewal::last_cluster(data_dir);
+    let changes = Changes { histories, predecessor, takes_over: asked.is_for_recovery, ..Changes::default() };
     objects::adapt(&record.join(exported::FILE), &changes)?;
     files::rename(&record.join(exported::FILE), &data_dir.join(exported::FILE))?;
     let store = data_dir.join("store");

@@ -16,6 +16,7 @@ mod backup_agents;
 mod balancers;
 mod bucket;
 mod certificates;
+mod choice_model;
 mod cluster;
 mod cluster_hooks;
 mod completion;

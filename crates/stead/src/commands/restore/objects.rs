@@ -112,7 +112,9 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
         };
         if let Some(mut value) = adapted(&key, serde_json::from_slice(&json)?, changes, &lost) {
             if let Some(renewal) = renewal.as_ref().filter(|_| key == cluster::key()) {
-                if let Some(lost) = &changes.predecessor {
+                // A server that has long been stopped knows only an ancestor of the backup's cluster.
+                let saved = stead_transfer::repository::identity::of(&value);
+                if let Some(lost) = changes.predecessor.as_ref().filter(|lost| !saved.ancestors.contains(&lost.id)) {
                     value["metadata"]["annotations"][cluster::ID] = json!(lost.id);
                     value["metadata"]["annotations"][cluster::ANCESTORS] = json!(lost.ancestors.join(","));
                 }
