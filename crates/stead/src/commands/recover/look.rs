@@ -12,6 +12,7 @@ use stead_host::named_disks::{self, NamedDisk, arrivals};
 use stead_host::workspace::Workspace;
 use stead_io::etcd_status::{Member, MemberState};
 use stead_kinds::persistentvolume::directory::RESTORE_COMMAND;
+use stead_kinds::persistentvolume::identity::NOTICE;
 use stead_planner::copies::Arrival;
 use stead_recovery::findings::{Findings, Here, Reach, Volume};
 use stead_recovery::plan::Wishes;
@@ -72,7 +73,15 @@ impl Look {
         for command in BTreeSet::from_iter(volumes.filter_map(|volume| volume.meta.annotation(RESTORE_COMMAND))) {
             found.remarks.push(format!("pods wait for a restore; if that was interrupted, run `{command}`"));
         }
-        let obstacles = found.volumes.iter().filter_map(|volume| open_choice(dir, volume)).collect();
+        let mut obstacles = Vec::new();
+        for volume in &found.volumes {
+            let object = objects.snapshot.find(VOLUME, "", &volume.name).filter(|_| objects.is_live);
+            if let Some(choice) = open_choice(dir, volume) {
+                obstacles.push(choice);
+            } else if let Some(notice) = object.and_then(|object| object.meta.annotation(NOTICE)) {
+                found.remarks.push(format!("claim {}: {notice}", volume.claim));
+            }
+        }
         Ok(Look { found, catalog, obstacles, flags: Vec::new() })
     }
 
