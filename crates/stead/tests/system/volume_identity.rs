@@ -58,6 +58,7 @@ fn a_diverged_copy_is_a_problem_until_it_is_dismissed_or_taken() {
     cluster.stead(&adopt).ok();
     runs_with(cluster, "node-1", "friday");
     cluster.stead("status").says("data that a restore has since replaced");
+    assert!(!cluster.stead("volume list -o json").ok().contains(r#""lastBackup": ""#));
     cluster.stead("backup sts/db").ok();
     cluster.eventually("stead status --check --data-dir data");
     cluster.stead(&format!("volume adopt {volume} --node node-0")).ok();

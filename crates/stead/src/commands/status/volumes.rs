@@ -16,7 +16,7 @@ use stead_kinds::persistentvolume::replicas::DETAILS;
 use stead_kinds::statefulset::EMPTIED;
 use stead_kinds::stead::Phase as BackupPhase;
 use stead_kinds::stead::set_backup::BackupStatus;
-use stead_planner::history::RESTORED;
+use stead_planner::history::{History, RESTORED};
 
 const CLAIMS_NAMED_MAX: usize = 10;
 const WAITS: &str = "waits for its node";
@@ -35,6 +35,8 @@ pub struct Volume {
     pub state: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub safety: Option<stead_safety::Claim>,
+    #[serde(skip)]
+    history: History,
     /// Whether it moves or has replicas.
     #[serde(skip)]
     is_notable: bool,
@@ -107,6 +109,8 @@ impl Volume {
             Some("true") => "follows its pod",
             _ => WAITS,
         };
+        let history = History::of(claim);
+        let is_given_up = |time: Timestamp| history.gives_up(time);
         Some(Volume {
             namespace: text(&claim["metadata"]["namespace"])?,
             claim: text(&claim["metadata"]["name"])?,
@@ -115,7 +119,8 @@ impl Volume {
             size: text(&volume["spec"]["capacity"]["storage"])?,
             used_bytes: None,
             safety: None,
-            last_backup: text(&of_volume[LAST_BACKUP]),
+            last_backup: text(&of_volume[LAST_BACKUP]).filter(|time| !time.parse().is_ok_and(is_given_up)),
+            history,
             is_notable: notable.is_some(),
             is_undecided: notable.is_none() && plain == WAITS && of_claim[FOLLOW_POD].is_null(),
             state: notable.unwrap_or(plain.into()),
@@ -134,11 +139,11 @@ impl Volume {
     }
 
     /// Takes the time of the newest complete SetBackup with this claim, if that is later than the last backup of the
-    /// cluster.
+    /// cluster. Backups of data that the claim has given up do not count.
     pub fn note_backups(&mut self, complete: &BTreeMap<String, Vec<BackupStatus>>) {
         let own = complete.get(&self.namespace).into_iter().flatten();
         let times = own.filter(|one| one.volume_of(&self.claim).is_some()).filter_map(|one| one.time());
-        let newest = times.max().map(|time| format!("{time:.0}"));
+        let newest = times.filter(|time| !self.history.gives_up(*time)).max().map(|time| format!("{time:.0}"));
         self.last_backup = self.last_backup.take().max(newest);
     }
 }
