@@ -138,6 +138,12 @@ impl Catalog {
         Histories::of(&notes, &cluster)
     }
 
+    /// The machines that one of these clusters has noted last, if that was after the time.
+    pub fn machines_after(&self, time: Timestamp, clusters: &[&Identity]) -> Option<&Machines> {
+        let notes = clusters.iter().filter_map(|cluster| Machines::newest(&self.machines, &cluster.id));
+        notes.max_by_key(|note| note.time).filter(|note| time < note.time)
+    }
+
     /// Adds these BackupRepositories, and the places to which `stead backup --to` has written from this machine.
     pub fn add_known_places(&mut self, repositories: &[Access]) {
         for access in repositories {

@@ -391,6 +391,8 @@ fn replace_objects(asked: &Restore, guard: Guard) -> Result<()> {
     ensure!(lock.try_lock().is_ok(), "stop all servers first, with `stead down`");
     let workspace = Workspace::create(data_dir)?;
     let record = workspace.directory().join(RECORD);
+    // It may have been restored once already since this backup, and has then written later backups under another id.
+    let predecessor = stead_serve::recovery::renewal::last_cluster(data_dir);
     let mut histories = Histories::default();
     match url_in(&asked.file) {
         Some(url) => {
@@ -399,6 +401,14 @@ fn replace_objects(asked: &Restore, guard: Guard) -> Result<()> {
             let base = catalog.require_base(url)?;
             complain!("restoring {} ({:.0}) of cluster {}", base.point.name, base.point.time, catalog.cluster.label());
             base.holder.unpack_record(&record)?;
+            // A machine that finds no Node of its own stops its pods.
+            let clusters = Vec::from_iter(predecessor.iter().chain([&catalog.cluster]));
+            if let Some(note) = catalog.machines_after(base.point.time, &clusters)
+                && let Some(mut saved) = base.saved.clone()
+            {
+                note.add_to(&mut saved.objects, &saved.manifest.own_nodes);
+                objects::replace(&record.join(exported::FILE), &saved.objects)?;
+            }
         }
         None => {
             fs::create_dir(&record)?;
@@ -412,8 +422,6 @@ fn replace_objects(asked: &Restore, guard: Guard) -> Result<()> {
     );
     guard(&record)?;
     let histories = histories.with_own(&notes::in_directory(data_dir)?);
-    // It may have been restored once already since this backup, and has then written later backups under another id.
-    let predecessor = stead_serve::recovery::renewal::last_cluster(data_dir);
     let changes = Changes { histories, predecessor, takes_over: asked.is_for_recovery, ..Changes::default() };
     objects::adapt(&record.join(exported::FILE), &changes)?;
     files::rename(&record.join(exported::FILE), &data_dir.join(exported::FILE))?;

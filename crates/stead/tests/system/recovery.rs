@@ -236,6 +236,9 @@ fn a_machine_that_joined_after_the_backup_keeps_its_newer_data() {
     cluster.eventually("ls repository/stead-machines/*");
     cluster.sh("stead volume move data-db-0 --to b --data-dir a").ok();
     cluster.eventually("kubectl exec db-0 -- sh -c 'echo late > /data/rows'");
+    cluster.sh("on a stead down --data-dir a && rm -r a/store").ok();
+    recover(cluster, "a", &format!("--from {REPOSITORY}"));
+    cluster.eventually("kubectl get node b && kubectl exec db-0 -- cat /data/rows | grep late");
     destroy(&rack, &["a"]);
     rack.connect("a", true);
     assert!(recover(cluster, "a", &format!("--from {REPOSITORY}")).contains("node b joined after the backup"));

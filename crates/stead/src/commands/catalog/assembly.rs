@@ -21,7 +21,6 @@ use stead_kinds::stead::repository::RepositoryStatus;
 use stead_planner::application::objects_of;
 use stead_planner::claims::{Claims, key_of};
 use stead_planner::history::{RESTORED, Restore};
-use stead_planner::machines::Machines;
 use stead_planner::plan::{Plan, Source, claims_of, plan};
 use stead_planner::point::Form;
 use stead_planner::selection::{Objects, controller, uses_claim};
@@ -192,8 +191,8 @@ impl<'a> Assembly<'a> {
     }
 
     fn add_later_nodes(&mut self) {
-        if let Some(note) = Machines::newest(&self.catalog.machines, &self.catalog.cluster.id)
-            && self.base.is_some_and(|base| base.point.time < note.time)
+        if let Some(base) = self.base
+            && let Some(note) = self.catalog.machines_after(base.point.time, &[&self.catalog.cluster])
         {
             self.later_nodes = note.add_to(&mut self.contents.objects, &self.contents.manifest.own_nodes);
         }

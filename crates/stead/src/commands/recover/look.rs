@@ -69,6 +69,10 @@ impl Look {
         let lost = found.volumes.iter().filter(|volume| volume.is_missing || !remains(&volume.node));
         let lost = lost.map(|volume| volume.claim.clone()).collect();
         found.remarks = backups::choose(&mut catalog, &objects, &mut found.volumes, &lost)?;
+        if matches!(found.here, Here::NoObjects(_)) && !found.is_ha {
+            catalog.read_records()?;
+            found.remarks.extend(catalog.assemble().remark_on_unknown_nodes());
+        }
         let volumes = objects.snapshot.list(VOLUME, "");
         for command in BTreeSet::from_iter(volumes.filter_map(|volume| volume.meta.annotation(RESTORE_COMMAND))) {
             found.remarks.push(format!("pods wait for a restore; if that was interrupted, run `{command}`"));
