@@ -88,10 +88,18 @@ pub struct Volume {
     pub copy_on: Option<String>,
     /// Another node with a later copy, which the controller gives to the claim.
     pub moved_to: Option<String>,
+    /// Data of its claim that no PersistentVolume names. The claim may have been made anew since the objects were saved.
+    pub orphan: Option<Orphan>,
     /// The backup that `stead_planner` has chosen for it.
     pub backup: Option<Saved>,
     /// The intact claims of its pod, which have to go back to that backup too.
     pub along: Vec<String>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Orphan {
+    pub node: String,
+    pub directory: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -9,7 +9,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use crate::findings::{Findings, Here, Machine, Reach, Saved, Volume, VolumeKind};
+use crate::findings::{Findings, Here, Machine, Orphan, Reach, Saved, Volume, VolumeKind};
 use crate::step::{Step, VolumeRestore};
 
 const NAME_A_BACKUP: &str = "name a repository or an archive with --from";
@@ -249,6 +249,16 @@ impl<'a> Planner<'a> {
             let remark =
                 format!("claim {claim} has moved to node {other} since the backup, and goes on with its data there");
             return self.plan.remarks.push(remark);
+        }
+        if let Some(Orphan { node, directory }) = &volume.orphan {
+            let other_way = match volume.backup.as_ref().and_then(|backup| backup.id.as_ref()) {
+                Some(id) => format!("add --backup {id}"),
+                None => "move that directory away".into(),
+            };
+            return self.plan.obstacles.push(format!(
+                "claim {claim} has other data on node {node}, which may be newer than any backup: \
+                 `stead volume adopt {directory} --node {node}` uses it; {other_way} to get the backup"
+            ));
         }
         let (namespace, claim_name) = claim.split_once('/').unwrap_or_default();
         let obstacle = match (&volume.kind, &volume.copy_on, &volume.backup) {

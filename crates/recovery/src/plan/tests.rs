@@ -90,6 +90,8 @@ fn a_backup_is_the_last_source_of_a_volume() {
     assert_eq!(with(|one| one.kind = VolumeKind::Replicated { peer: Some("b".into()), is_in_sync: true }), "-d");
     assert_eq!(with(|one| one.kind = VolumeKind::Replaced("CloneFromPeer".into())), "-d");
     assert!(with(|one| one.copy_on = Some("b".into())).starts_with("-d claim shop/d has a copy"));
+    let orphan = |one: &mut Volume| one.orphan = Some(Orphan { node: "b".into(), directory: "pvc-2".into() });
+    assert!(with(orphan).starts_with("-d claim shop/d has other data on node b"));
     assert_eq!(with(|one| one.moved_to = Some("b".into())), "-d");
     assert!(with(|one| one.backup = None).starts_with("-d claim shop/d is in no backup"));
 }

@@ -75,6 +75,8 @@ pub struct Catalog {
     pub cluster: Identity,
     /// The claims that the running cluster has in the target's namespace.
     pub live: Claims,
+    /// For each deleted claim whose volume is retained: the token of that data.
+    retained: BTreeMap<String, String>,
     /// The restores that the places have noted.
     notes: Notes,
     machines: Vec<Machines>,

@@ -1,6 +1,7 @@
 //! `stead volume list` and `stead volume move`.
 
 mod adopt;
+mod adoption_note;
 pub(crate) mod copies;
 pub(crate) mod dismiss;
 pub mod promote;

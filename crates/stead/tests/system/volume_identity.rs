@@ -161,6 +161,60 @@ fn the_copy_that_a_claim_has_kept_or_got_back_is_not_given_up() {
 }
 
 #[test]
+fn a_claim_that_was_made_anew_after_the_objects_were_saved_goes_on_with_its_data() {
+    let cluster = &with_database("made-anew");
+    cluster.sh("RESTIC_PASSWORD=x stead repository add disk local:$PWD/restic --data-dir data").ok();
+    cluster.stead("backup --to disk").ok();
+    let write = |day: &str| cluster.eventually(&format!("kubectl exec db-0 -- sh -c 'echo {day} > /data/day'"));
+    let has = |day: &str| cluster.eventually(&format!("kubectl exec db-0 -- cat /data/day | grep {day}"));
+    cluster.sh("kubectl delete sts db --cascade=foreground && kubectl delete pvc,pv --all").ok();
+    cluster.stead("restore sts/db -n default --yes").ok();
+    write("tuesday");
+    cluster.stead("backup sts/db --to disk").ok();
+    write("wednesday");
+    let current = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+
+    cluster.sh("stead down --data-dir data && rm -r data/store").ok();
+    let recover = "RESTIC_PASSWORD=x stead recover --from local:$PWD/restic --lost none --yes --data-dir data";
+    let stopped = cluster.sh(recover);
+    let advice = format!("stead volume adopt {current}");
+    assert!(stopped.code != 0 && stopped.err.contains(&advice), "{stopped}");
+
+    // Its owner takes the backup all the same, and regrets that.
+    let backup = stopped.err.split("add --backup ").nth(1).unwrap().split(' ').next().unwrap();
+    cluster.sh(&format!("{recover} --backup {backup}")).ok();
+    has("tuesday");
+    write("rejected");
+    cluster.stead("backup sts/db --to disk").ok();
+    cluster.stead(&format!("volume adopt {current} --yes")).ok();
+    has("wednesday");
+    cluster.stead("restore sts/db --yes").says("also has the newer");
+    has("tuesday");
+}
+
+#[test]
+fn restored_objects_start_no_pod_on_the_retained_volume_of_an_earlier_claim() {
+    let cluster = &with_database("retained-anew");
+    let retain = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
+    cluster.kubectl(&format!("patch $(kubectl get pv -o name) -p '{retain}'")).ok();
+    cluster.eventually("kubectl get pv -o json | grep token");
+    cluster.stead("backup all.tar --volumes").ok();
+    cluster.sh("kubectl delete sts db --cascade=foreground && kubectl delete pvc --all").ok();
+    cluster.eventually("kubectl get pv | grep Released");
+    cluster.stead("restore sts/db -n default --from all.tar --yes").ok();
+    cluster.eventually("kubectl exec db-0 -- sh -c 'echo tuesday > /data/day'");
+    let current = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    let node = cluster.value("pod db-0", "{.spec.nodeName}");
+    cluster.eventually(&format!("grep data-db-0 data/nodes/{node}/volumes/.identities/{current}"));
+    cluster.stead("down").ok();
+    cluster.stead("restore all.tar --keep-volumes").ok();
+    cluster.start("").ok();
+    cluster.eventually(&format!("stead status --data-dir data | grep 'was given up for another; .*adopt {current}'"));
+    cluster.stead(&format!("{} --yes", advice(cluster, "adopt"))).ok();
+    runs_with(cluster, &node, "tuesday");
+}
+
+#[test]
 fn replicas_come_from_two_histories_only_by_the_id_of_the_plan() {
     let cluster = &sets::cluster("split", 1);
     sets::roll_out(cluster, &sets::manifest(cluster, "db", &[]));

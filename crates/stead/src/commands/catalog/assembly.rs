@@ -340,7 +340,8 @@ impl<'a> Assembly<'a> {
         }
         let mut history = self.claims[name].history.clone();
         if !is_store {
-            history = history.with(Restore { to: point.time, at: stead_io::clock::now(), left: None });
+            let left = self.catalog.retained.get(name).cloned();
+            history = history.with(Restore { to: point.time, at: stead_io::clock::now(), left });
         }
         if !history.is_empty() {
             claim["metadata"]["annotations"][RESTORED] = json!(history.to_string());

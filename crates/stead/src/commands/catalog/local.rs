@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use stead_api::{Key, KindName};
 use stead_client::Client;
 use stead_control::facts::backup::{HOOKS_ONLY, MANAGED_BY, RETAINED_ID};
-use stead_control::names::{POD, REPOSITORY, SET_BACKUP, SNAPSHOT, SNAPSHOT_CONTENT};
+use stead_control::names::{POD, REPOSITORY, SET_BACKUP, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME};
 use stead_control::{configuration, retained_backup};
 use stead_json::{Value, json};
 use stead_kinds::statefulset::addresses::POD_ADDRESSES;
@@ -62,12 +62,27 @@ pub fn read(client: Client, namespace: &str, kinds: &[KindName]) -> Result<Objec
     Ok(objects)
 }
 
+/// Of several retained volumes of one claim, the youngest counts.
+fn retained_tokens(client: Client) -> Result<BTreeMap<String, String>> {
+    let mut volumes = client.objects(VOLUME, "")?;
+    volumes.retain(|volume| volume["status"]["phase"] == "Released");
+    volumes.sort_by_key(|volume| volume["metadata"]["creationTimestamp"].to_string());
+    let mut tokens = BTreeMap::new();
+    for volume in &volumes {
+        let claim = |field: &str| volume["spec"]["claimRef"][field].as_str().unwrap_or_default();
+        let name = format!("{}/{}", claim("namespace"), claim("name"));
+        tokens.extend(super::notes::token_of(volume).map(|token| (name, token)));
+    }
+    Ok(tokens)
+}
+
 impl Catalog {
     /// Adds the findings of checks, and the results of drills that have not reached their repository yet.
     pub fn add_findings(&mut self, client: Client) -> Result<()> {
         let namespace = &self.query.target.namespace;
         self.live = claims_in(&read(client, namespace, &KINDS)?);
         self.notes.extend(super::notes::in_directory(client.data_dir)?);
+        self.retained = retained_tokens(client)?;
         let backups = read(client, namespace, &[SET_BACKUP])?;
         add_failed_drills(&backups, &mut self.entries);
         let statuses = Vec::from_iter(backups.values().map(BackupStatus::of_value));

@@ -53,6 +53,9 @@ impl Look {
             let answering = found.machines.iter().filter(|machine| machine.reach == Reach::Answers);
             let names: Vec<&str> = answering.map(|machine| machine.name.as_str()).collect();
             find_copies(dir, &names, &mut found.volumes)?;
+            if asked.backup.is_some() {
+                found.volumes.iter_mut().for_each(|volume| volume.orphan = None);
+            }
             // Such a server works through the members of the others.
             if members.iter().any(|member| member.is_own && member.state == MemberState::Unreachable)
                 && let Some(why) = survey::damage_of_member(dir, &config)?

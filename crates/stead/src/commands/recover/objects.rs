@@ -12,11 +12,13 @@ use stead_control::facts::ordinal::ordinal_in;
 use stead_control::facts::volume::claim_of;
 use stead_control::facts::{cluster, list};
 use stead_control::names::{NAMESPACE, NODE, REPOSITORY, SECRET, STATEFUL_SET, VOLUME};
+use stead_host::named_disks::inheritance::ORPHAN_INFIX;
 use stead_json::Value;
 use stead_kinds::persistentvolume::replicas::Replicas;
 use stead_kinds::persistentvolume::{SHARED_FROM, directory};
-use stead_planner::claims::{Claims, KINDS, claims_in};
-use stead_recovery::findings::{Volume, VolumeKind};
+use stead_planner::claims::{Claims, KINDS, claims_in, key_of};
+use stead_planner::history::History;
+use stead_recovery::findings::{Orphan, Volume, VolumeKind};
 use stead_store::Snapshot;
 use stead_transfer::jobs::opening::access_to;
 use stead_transfer::repository::identity;
@@ -129,11 +131,24 @@ fn is_dismissed(client: Client, copy: &copies::Data) -> Result<bool> {
     Ok(dismiss::tokens_in(&volume).get(&copy.node) == Some(&copy.token))
 }
 
+/// Whether an orphan is known not to be the present data of its claim: it was set aside, or the claim has left it.
+fn is_rejected(client: Client, claim: &str, orphan: &copies::Data) -> Result<bool> {
+    let history = History::of(&client.object(&key_of(claim))?.unwrap_or_default());
+    Ok(orphan.is_given_up || orphan.directory.contains(ORPHAN_INFIX) || history.last_with(&orphan.token).is_some())
+}
+
 /// Asks these machines of the running cluster for further directories of the volumes.
 pub fn find_copies(data_dir: &Path, nodes: &[&str], volumes: &mut [Volume]) -> Result<()> {
     let deadline = Instant::now() + REPORT_TIMEOUT;
     let listing = copies::of_nodes(data_dir, |node| nodes.contains(&node))?;
     for data in listing.data {
+        if data.kind == Kind::Orphan
+            && let Some(volume) = volumes.iter_mut().find(|volume| data.of.as_ref() == Some(&volume.claim))
+            && !is_rejected(Client::new(data_dir), &volume.claim, &data)?
+        {
+            volume.orphan = Some(Orphan { node: data.node, directory: data.directory });
+            continue;
+        }
         let Some(volume) = volumes.iter_mut().find(|volume| volume.name == data.directory) else { continue };
         match data.kind {
             Kind::Newer if !is_dismissed(Client::new(data_dir), &data)? => volume.moved_to = Some(data.node),

@@ -16,14 +16,14 @@ use stead_client::Client;
 use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, STORAGE_CLASS, VOLUME, VOLUMES_DIRECTORY};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::{self, DIRECTORY_MADE};
-use stead_kinds::persistentvolume::identity::{ADOPT, DISMISSED, Record, State};
+use stead_kinds::persistentvolume::identity::{ADOPT, DISMISSED};
 use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
 use stead_kinds::persistentvolume::{SHARED_FROM, disks};
 use stead_node::node_of_directory;
-use stead_planner::history::{History, RESTORED};
-use stead_transfer::saved::volume_key;
+use stead_planner::history::History;
 
+use super::adoption_note::{attach, deliver, inherited_history, note_of_change};
 use super::copies::{self, Data, Kind};
 use super::dismiss;
 use super::replace_claim::{self, Occupant};
@@ -36,9 +36,7 @@ pub(super) const POLL_EVERY: Duration = Duration::from_millis(50);
 
 pub fn run(asked: &Adopt) -> Result<()> {
     let client = Client::new(&asked.cluster.data_dir);
-    // Two choices at once could leave the claims of one pod on different nodes.
-    let turn = File::create(client.data_dir.join(stead_client::RUN).join("adopt.lock"))?;
-    turn.lock()?;
+    let _turn = take_turn(client)?;
     let all = copies::of_cluster(&asked.cluster.data_dir)?;
     let data = find(&all, &asked.directory, asked.node.as_deref())?;
     let Some(volume) = client.object(&Key::new(VOLUME, "", &data.directory))? else {
@@ -69,26 +67,11 @@ pub fn run(asked: &Adopt) -> Result<()> {
     notes::spread(client, None)
 }
 
-/// The note for the history of the volume's claim. It is empty if the claim keeps its data.
-///
-/// The backups since the claim has left this copy have other data. If nobody knows when that was, all of them may.
-fn note_of_change(history: &History, chosen: &Data, volume: &Value, all: &[Data]) -> History {
-    let is_left =
-        |record: Record| record.identity.state != State::Restored && record.given_up.contains(&record.identity.token);
-    // Restored objects can name a copy that the claim has left since. Taking the other one then changes nothing.
-    let is_record_outdated = passed_over(chosen, all).any(|other| other.kind == Kind::Claim && other.is_given_up)
-        || Record::of_value(volume).is_some_and(is_left);
-    let left_at = history.last_with(&chosen.token);
-    let is_present = matches!(chosen.kind, Kind::Claim | Kind::Newer) || is_record_outdated && left_at.is_none();
-    if is_present && !chosen.is_given_up {
-        return History::default();
-    }
-    let left = if chosen.kind == Kind::Claim || is_record_outdated {
-        passed_over(chosen, all).find(|other| !other.is_given_up).map(|other| other.token.clone())
-    } else {
-        notes::token_of(volume)
-    };
-    History::default().with(notes::change_to(left_at, left))
+/// Two choices at once could leave the claims of one pod on different nodes, or dismiss the copy in use.
+pub(super) fn take_turn(client: Client) -> Result<File> {
+    let turn = File::create(client.data_dir.join(stead_client::RUN).join("adopt.lock"))?;
+    turn.lock()?;
+    Ok(turn)
 }
 
 /// Gives a claim another copy of its volume.
@@ -98,18 +81,6 @@ fn change_copy(client: Client, claim: &Key, chosen: &Data, volume: &Value, all: 
     attach(&mut patch, &note);
     client.patch_object(&Key::new(VOLUME, "", &chosen.directory), &patch)?;
     deliver(client, claim, note)
-}
-
-/// The controller moves the note from the volume to its claim.
-fn attach(volume: &mut Value, note: &History) {
-    if !note.is_empty() {
-        volume["metadata"]["annotations"][RESTORED] = json!(note.to_string());
-    }
-}
-
-/// A server of an earlier release leaves the note on the volume.
-fn deliver(client: Client, claim: &Key, note: History) -> Result<()> {
-    if note.is_empty() { Ok(()) } else { notes::extend_history(client, claim, note) }
 }
 
 /// Chooses the second copy of a claim, if this node has one.
@@ -125,7 +96,7 @@ fn choose_along<'a>(client: Client, claim: &Key, node: &str, all: &'a [Data]) ->
     Ok(None)
 }
 
-fn passed_over<'a>(chosen: &'a Data, all: &'a [Data]) -> impl Iterator<Item = &'a Data> {
+pub(super) fn passed_over<'a>(chosen: &'a Data, all: &'a [Data]) -> impl Iterator<Item = &'a Data> {
     let others = all.iter().filter(|other| other.directory == chosen.directory && other.node != chosen.node);
     others.filter(|other| other.is_confirmed && other.kind != Kind::Stale)
 }
@@ -175,7 +146,9 @@ pub(super) fn find<'a>(all: &'a [Data], name: &str, node: Option<&str>) -> Resul
     let nodes: Vec<&str> = all.iter().map(|data| data.node.as_str()).collect();
     ensure!(nodes.len() <= 1, "the nodes {} have {name}; choose one with --node", nodes.join(", "));
     let data = all.pop().filter(|data| data.is_confirmed);
-    let data = data.with_context(|| format!("{name} was not found; `stead volume list` shows what the nodes have"))?;
+    let place = node.map(|node| format!(" on node {node}")).unwrap_or_default();
+    let data =
+        data.with_context(|| format!("{name} was not found{place}; `stead volume list` shows what the nodes have"))?;
     match data.kind {
         Kind::Snapshot => bail!("{name} is a snapshot; a claim with a dataSource gets its data"),
         Kind::Replica => bail!("{name} is a replica, and no directory with files"),
@@ -279,16 +252,6 @@ fn claim_key(text: &str) -> Key {
 fn new_claim_key(asked: &Adopt, data: &Data) -> Result<Key> {
     let text = asked.claim.as_ref().or(data.of.as_ref()).context("its claim is unknown; name one with --claim")?;
     Ok(claim_key(text))
-}
-
-/// The history of the claim that is replaced, with the change to this copy. A set may make the claim anew without it.
-fn inherited_history(client: Client, claim: &Key, chosen: &Data) -> Result<History> {
-    let Some(predecessor) = client.object(claim)? else { return Ok(History::default()) };
-    let left = client.object(&volume_key(&predecessor))?.as_ref().and_then(notes::token_of);
-    let history = History::of(&predecessor);
-    let created = predecessor["metadata"]["creationTimestamp"].as_str().and_then(|text| text.parse().ok());
-    let change = notes::change_to(history.last_with(&chosen.token).or(created), left);
-    Ok(history.with(change))
 }
 
 fn create_claim(client: Client, key: &Key, volume: &Value, occupant: Option<Occupant>) -> Result<()> {

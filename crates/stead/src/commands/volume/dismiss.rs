@@ -23,6 +23,7 @@ use crate::tell;
 pub fn run(asked: &Dismiss) -> Result<()> {
     let client = Client::new(&asked.cluster.data_dir);
     let node = &asked.node;
+    let _turn = adopt::take_turn(client)?;
     let all = copies::of_cluster(client.data_dir)?;
     let data = adopt::find(&all, &asked.directory, Some(node))?;
     let name = &data.directory;

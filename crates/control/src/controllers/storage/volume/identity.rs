@@ -187,20 +187,42 @@ pub fn open_question<'a>(view: &View, volume: &'a Object) -> Option<&'a str> {
     (is_closed || undecided_node(view, volume).is_some()).then_some(notice)
 }
 
+struct Place {
+    node: String,
+    directory: String,
+}
+
+/// A copy that was not given up: one of the volume, or else an orphan that the claim may have got since the objects
+/// were saved.
+fn other_copy(view: &View, volume: &Object, claim: &str) -> Option<Place> {
+    if let Some(rival) = rivals(view, volume).iter().find(|rival| !rival.identity.is_given_up) {
+        return Some(Place { node: rival.node.key.name.to_string(), directory: volume.key.name.to_string() });
+    }
+    let given_up = Record::of(volume).map(|record| record.given_up).unwrap_or_default();
+    for lease in view.linked(&Link::HoldsCopies) {
+        for (directory, copy) in report_of(view, &lease.key.name).unwrap_or_default().copies {
+            let is_left = copy.is_given_up || given_up.contains(&copy.token);
+            if copy.claim == claim && copy.is_open() && !is_left && view.get(VOLUME, "", &directory).is_none() {
+                return Some(Place { node: lease.key.name.to_string(), directory });
+            }
+        }
+    }
+    None
+}
+
 fn ask_about_own_copy(view: &View, volume: &Object, node: &str) -> String {
     let name = &*volume.key.name;
     let own = report_of(view, node).and_then(|mut report| report.copies.remove(name));
-    if !own.is_some_and(|own| own.is_given_up) {
+    let Some(own) = own.filter(|own| own.is_given_up) else {
         return format!(
             "its pods wait, because nothing shows whether the copy on the disk of node {node} is current; \
              `stead volume adopt {name} --node {node}` starts them on it, or \
              `stead volume dismiss {name} --node {node}` sets it aside and says how to restore a backup"
         );
-    }
-    let remedy = match rivals(view, volume).iter().find(|rival| !rival.identity.is_given_up) {
-        Some(rival) => {
-            let other = &rival.node.key.name;
-            format!("`stead volume adopt {name} --node {other}` starts them on the copy of node {other}")
+    };
+    let remedy = match other_copy(view, volume, &own.claim) {
+        Some(Place { directory, node: other }) => {
+            format!("`stead volume adopt {directory} --node {other}` starts them on the copy of node {other}")
         }
         None => format!(
             "start or join the machine that has the other (if that is lost, `stead volume dismiss {name} --node {node}` \

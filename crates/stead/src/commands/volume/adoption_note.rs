@@ -1,0 +1,100 @@
+//! What an adoption adds to the history of a claim, which tells the backups of the chosen data from all others.
+
+use anyhow::Result;
+use jiff::Timestamp;
+use stead_api::Key;
+use stead_client::Client;
+use stead_json::{Value, json};
+use stead_kinds::persistentvolume::identity::{Record, State};
+use stead_planner::history::{History, RESTORED};
+use stead_planner::target::Target;
+use stead_transfer::saved::volume_key;
+
+use super::adopt::passed_over;
+use super::copies::{Data, Kind};
+use crate::commands::backup::{identity, workspace_with_server};
+use crate::commands::backups;
+use crate::commands::catalog::{Query, notes, read_or_mark};
+use crate::complain;
+
+/// The backups in which an adoption looks for its data.
+const RECORDS_MAX: usize = 100;
+
+/// Whether a restore of the objects has found that the claim left the recorded copy after they were saved.
+fn names_left_copy(volume: &Value) -> bool {
+    let Some(Record { identity, given_up, .. }) = Record::of_value(volume) else { return false };
+    identity.state != State::Restored && given_up.contains(&identity.token)
+}
+
+/// The note for the history of the volume's claim. It is empty if the claim keeps its data.
+///
+/// The backups since the claim has left this copy have other data. If nobody knows when that was, all of them may.
+pub fn note_of_change(history: &History, chosen: &Data, volume: &Value, all: &[Data]) -> History {
+    // Restored objects can name a copy that the claim has left since. Taking the other one then changes nothing.
+    let is_record_outdated =
+        passed_over(chosen, all).any(|other| other.kind == Kind::Claim && other.is_given_up) || names_left_copy(volume);
+    let left_at = history.last_with(&chosen.token);
+    let is_present = matches!(chosen.kind, Kind::Claim | Kind::Newer) || is_record_outdated && left_at.is_none();
+    if is_present && !chosen.is_given_up {
+        return History::default();
+    }
+    let left = if chosen.kind == Kind::Claim || is_record_outdated {
+        passed_over(chosen, all).find(|other| !other.is_given_up).map(|other| other.token.clone())
+    } else {
+        notes::token_of(volume)
+    };
+    History::default().with(notes::change_to(left_at, left))
+}
+
+/// The history of a claim that is replaced, with the change to this data. A set may make the claim anew without it.
+pub fn inherited_history(client: Client, claim: &Key, chosen: &Data) -> Result<History> {
+    let Some(predecessor) = client.object(claim)? else { return Ok(History::default()) };
+    let volume = client.object(&volume_key(&predecessor))?.unwrap_or_default();
+    let history = History::of(&predecessor);
+    let created = predecessor["metadata"]["creationTimestamp"].as_str().and_then(|text| text.parse().ok());
+    let mut to = history.last_with(&chosen.token);
+    if to.is_none() {
+        // The predecessor is that of restored objects, and the claim has had this data since.
+        if names_left_copy(&volume) && !chosen.is_given_up {
+            return Ok(history);
+        }
+        to = last_backup_of(client, claim, chosen, created).unwrap_or_else(|error| {
+            complain!("stead: back up now, because the backups of this data may count as given up: {error:#}");
+            None
+        });
+    }
+    Ok(history.with(notes::change_to(to.or(created), notes::token_of(&volume))))
+}
+
+/// When this data was last backed up, if that was after a time. Only restored objects have a claim that is older.
+fn last_backup_of(client: Client, claim: &Key, data: &Data, after: Option<Timestamp>) -> Result<Option<Timestamp>> {
+    let workspace = workspace_with_server(client.data_dir)?;
+    let query = Query {
+        target: Target::new("pvc", &claim.namespace, &claim.name),
+        data_dir: client.data_dir.into(),
+        own: Some(identity::of_running(client.data_dir)?),
+        scratch: workspace.directory().join(stead_backup_restic::RECORD),
+        ..Query::default()
+    };
+    let mut catalog = backups::open(query.clone(), None)?;
+    for entry in catalog.entries.iter_mut().filter(|entry| Some(entry.point.time) > after).take(RECORDS_MAX) {
+        read_or_mark(entry, &query)?;
+        let volume = entry.saved.as_ref().and_then(|saved| saved.objects.get(&volume_key(saved.objects.get(claim)?)));
+        if volume.and_then(notes::token_of).as_ref() == Some(&data.token) {
+            return Ok(Some(entry.point.time));
+        }
+    }
+    Ok(None)
+}
+
+/// The controller moves the note from the volume to its claim.
+pub fn attach(volume: &mut Value, note: &History) {
+    if !note.is_empty() {
+        volume["metadata"]["annotations"][RESTORED] = json!(note.to_string());
+    }
+}
+
+/// A server of an earlier release leaves the note on the volume.
+pub fn deliver(client: Client, claim: &Key, note: History) -> Result<()> {
+    if note.is_empty() { Ok(()) } else { notes::extend_history(client, claim, note) }
+}
