@@ -178,7 +178,13 @@ impl<'a> InPlace<'a> {
             return Err(error.context("no file was replaced"));
         }
         for ((receiver, _), data) in self.claims.iter().zip(fetched) {
-            receiver.refill(self.client, data, true).context("the pods wait until this command is run again")?;
+            if let Err(error) = receiver.refill(self.client, data, true) {
+                let volume = self.client.object(&receiver.volume_key);
+                if volume.is_ok_and(|volume| volume.as_ref().and_then(mark_of).is_none()) {
+                    return Err(error.context("another restore has ended meanwhile, and its pods run on its data"));
+                }
+                return Err(error.context("the pods wait until this command is run again"));
+            }
         }
         Ok(())
     }
