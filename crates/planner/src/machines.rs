@@ -19,6 +19,9 @@ pub struct Machines {
     pub cluster: String,
     pub time: Timestamp,
     pub nodes: Vec<Value>,
+    /// The server's own Nodes, if the cluster was recovered. Until its next backup, only this tells where it runs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub servers: Vec<Value>,
 }
 
 impl Machines {
@@ -31,8 +34,15 @@ impl Machines {
             let meta = &node["metadata"];
             [meta["uid"].clone(), meta["annotations"][ENDPOINT].clone()]
         };
-        let known = Machines::newest(earlier, &self.cluster).into_iter().flat_map(|note| &note.nodes);
-        !known.map(outline).eq(self.nodes.iter().map(outline))
+        let addresses = |node: &Value| node["status"]["addresses"].clone();
+        let known = || Machines::newest(earlier, &self.cluster).into_iter();
+        !known().flat_map(|note| &note.nodes).map(outline).eq(self.nodes.iter().map(outline))
+            || !known().flat_map(|note| &note.servers).map(addresses).eq(self.servers.iter().map(addresses))
+    }
+
+    pub fn objects(&self) -> Objects {
+        let key_of = |node: &Value| Key::new(NODE, "", node["metadata"]["name"].as_str().unwrap_or_default());
+        self.nodes.iter().chain(&self.servers).map(|node| (key_of(node), node.clone())).collect()
     }
 
     /// Adds the Nodes that an older backup lacks, and returns their names. A Node whose name or addresses went to one
@@ -68,7 +78,8 @@ mod tests {
         let nodes = nodes
             .iter()
             .map(|(name, range)| json!({"metadata": {"name": name, "uid": name}, "spec": {"podCIDR": range}}));
-        Machines { cluster: "c".into(), time: Timestamp::from_second(second).unwrap(), nodes: nodes.collect() }
+        let time = Timestamp::from_second(second).unwrap();
+        Machines { cluster: "c".into(), time, nodes: nodes.collect(), servers: Vec::new() }
     }
 
     #[test]

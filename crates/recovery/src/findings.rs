@@ -21,6 +21,10 @@ pub struct Findings {
     pub unreadable: Vec<String>,
     /// What the choice of backups has passed over or doubts.
     pub remarks: Vec<String>,
+    /// Where an earlier recovery from the same backup has put the server.
+    pub later_servers: Vec<SocketAddrV4>,
+    /// Why only one who has seen the plan may agree to it.
+    pub risk: Option<&'static str>,
     /// Another server that takes writes.
     pub working_server: Option<WorkingServer>,
     /// Whether the cluster runs, or ran, its own etcd.

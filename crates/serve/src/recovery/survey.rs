@@ -73,11 +73,13 @@ pub fn of_machine(
     Ok(survey)
 }
 
-/// For an empty machine. `record` has the keys and the settings of a backup.
-pub fn of_backup(record: &Path, objects: &Snapshot) -> Result<Findings> {
+/// For an empty machine. `record` has the keys and the settings of a backup, and `later` the Nodes of a later time.
+pub fn of_backup(record: &Path, objects: &Snapshot, later: &Snapshot) -> Result<Findings> {
     let config = Config::read(record)?.context("the backup has no settings of a cluster")?;
     let mut found = Findings { is_ha: record.join("pki/etcd").exists(), ..Findings::default() };
     found.machines = real_nodes(objects).map(|node| machine_of(node, &config)).collect();
+    let servers = real_nodes(later).map(|node| machine_of(node, &config)).filter(|machine| machine.is_server);
+    found.later_servers = servers.filter_map(|server| server.address).collect();
     ask_all(&mut found, record, &config)?;
     for machine in &mut found.machines {
         let is_here = machine.address.is_none_or(|address| is_local((*address.ip()).into()));
@@ -162,6 +164,7 @@ fn ask_all(found: &mut Findings, dir: &Path, config: &Config) -> Result<()> {
     servers.retain(|address| !is_local((*address.ip()).into()));
     let others = found.machines.iter().filter(|machine| machine.is_server && !machine.is_own);
     servers.extend(others.filter_map(|machine| machine.address));
+    servers.extend(&found.later_servers);
     let working = std::thread::scope(|scope| {
         for machine in found.machines.iter_mut().filter(|machine| !machine.is_own) {
             scope.spawn(|| machine.reach = reach(machine.address));

@@ -142,8 +142,13 @@ impl Catalog {
 
     /// The machines that one of these clusters has noted last, if that was after the time.
     pub fn machines_after(&self, time: Timestamp, clusters: &[&Identity]) -> Option<&Machines> {
-        let notes = clusters.iter().filter_map(|cluster| Machines::newest(&self.machines, &cluster.id));
-        notes.max_by_key(|note| note.time).filter(|note| time < note.time)
+        let mut notes = Vec::new();
+        for Identity { id, ancestors, has_taken_over, .. } in clusters {
+            // A successor writes under the id of its predecessor until it has a backup.
+            let ids = ancestors.iter().filter(|_| *has_taken_over).chain([id]);
+            notes.extend(ids.filter_map(|id| Machines::newest(&self.machines, id)));
+        }
+        notes.into_iter().max_by_key(|note| note.time).filter(|note| time < note.time)
     }
 
     /// Adds these BackupRepositories, and the places to which `stead backup --to` has written from this machine.

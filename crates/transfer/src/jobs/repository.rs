@@ -92,7 +92,9 @@ fn machines_to_note(subject: &Subject<'_>, opened: &Opened) -> Option<Machines> 
     }
     let writer = if backups.iter().any(|backup| own.owns(backup)) { &own } else { &backups.last()?.cluster };
     let nodes = objects.list(NODE, "").filter(|node| has_joined(node)).map(|node| node.value()).collect();
-    Some(Machines { cluster: writer.id.clone(), time: subject.context.now(), nodes })
+    let servers = objects.list(NODE, "").filter(|node| own.has_taken_over && !has_joined(node));
+    let servers = servers.map(|node| node.value()).collect();
+    Some(Machines { cluster: writer.id.clone(), time: subject.context.now(), nodes, servers })
 }
 
 /// Corrects the objects for somebody who asks what is safe. It may run beside the job, and leaves its schedule alone.

@@ -14,6 +14,7 @@ use stead_io::etcd_status::{Member, MemberState};
 use stead_kinds::persistentvolume::directory::RESTORE_COMMAND;
 use stead_kinds::persistentvolume::identity::NOTICE;
 use stead_planner::copies::Arrival;
+use stead_planner::machines::Machines;
 use stead_recovery::findings::{Findings, Here, Reach, Volume};
 use stead_recovery::plan::Wishes;
 use stead_serve::config::Config;
@@ -125,11 +126,14 @@ impl Look {
         if let Some(base) = assembly.base {
             let objects = Objects::of_backup(&assembly.contents.objects);
             base.holder.unpack_record(&record)?;
-            found = progress::during("asking the machines", |_| survey::of_backup(&record, &objects.snapshot))?;
+            let note = catalog.machines_after(base.point.time, &[&catalog.cluster]);
+            let later = Objects::of_backup(&note.map(Machines::objects).unwrap_or_default()).snapshot;
+            found = progress::during("asking the machines", |_| survey::of_backup(&record, &objects.snapshot, &later))?;
             found.volumes = objects.volumes();
             found.backup = Some(backups::saved(base));
         }
         found.applications = assembly.departures();
+        found.risk = catalog.risk(&assembly.plan);
         found.remarks = Vec::from_iter(missing_disk);
         found.remarks.extend(assembly.remarks());
         found.remarks.extend(named_disks::usable(&asked.cluster.data_dir).iter().filter_map(remark_on_volumes));

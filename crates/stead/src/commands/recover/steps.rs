@@ -1,5 +1,6 @@
 //! Takes the steps of a recovery.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -100,7 +101,8 @@ fn restore(look: &Look, restore: &Restore) -> Result<()> {
     // The objects of a single server name no servers, but its replacement has to ask it, too.
     let guard = |record: &Path| {
         let servers = look.found.machines.iter().filter(|machine| machine.is_server);
-        timeline::note_restore(record, servers.filter_map(|server| server.address).collect())?;
+        let addresses = servers.filter_map(|server| server.address).chain(look.found.later_servers.clone());
+        timeline::note_restore(record, Vec::from_iter(BTreeSet::from_iter(addresses)))?;
         refuse_second_cluster(record)
     };
     restart_around(dir, &look.flags, || {
