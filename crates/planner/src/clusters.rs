@@ -54,6 +54,12 @@ impl Identity {
     }
 }
 
+/// The newest backup of a cluster that has taken over from the writer of this one, if that is newer still.
+pub fn newer_of_successor<'a>(backups: &'a [Backup], last: &Backup) -> Option<&'a Backup> {
+    let succeeds = |other: &&Backup| other.cluster.has_taken_over && other.cluster.ancestors.contains(&last.cluster.id);
+    backups.iter().filter(succeeds).max_by_key(|backup| backup.time).filter(|backup| backup.time > last.time)
+}
+
 /// Keeps the backups of one cluster: the running one, else its nearest ancestor, else the only one that no other has
 /// replaced. The backups are in the order of their times.
 ///
@@ -74,8 +80,10 @@ pub fn keep_one_cluster(backups: &mut Vec<Backup>, running: Option<&Identity>) -
         (None, []) => return Ok(()),
         (None, [only]) => only.cluster.id.clone(),
         (None, several) => {
-            let describe =
-                |last: &&Backup| format!("{} (newest: {} of {:.0})", last.cluster.label(), last.id, last.time);
+            let describe = |Backup { cluster, id, time, .. }: &&Backup| {
+                let origin = cluster.ancestors.first().map(|id| format!(", restored from {id:.8}")).unwrap_or_default();
+                format!("{} (newest: {id} of {time:.0}{origin})", cluster.label())
+            };
             bail!("it has backups of several clusters: {}", several.iter().map(describe).collect::<Vec<_>>().join(", "))
         }
     };

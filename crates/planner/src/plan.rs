@@ -63,6 +63,10 @@ pub enum Doubt {
     LacksReplicas,
     /// It has the writes that a restore has since taken back.
     Undone,
+    /// A restore has taken another replica back to before it.
+    UndoneForPeer,
+    /// It has had no drill, and the last drill before it has failed.
+    AfterFailedDrill,
     Misdated,
     Partial,
     FailedHook,
@@ -78,6 +82,8 @@ impl fmt::Display for Doubt {
             Doubt::FailedDrill => "whose drill has failed",
             Doubt::LacksReplicas => "which lacks volumes",
             Doubt::Undone => "which has data that a restore has since replaced",
+            Doubt::UndoneForPeer => "whose data you have given up for another replica",
+            Doubt::AfterFailedDrill => "which has had no drill since that of an earlier backup has failed",
             Doubt::Misdated => "whose date is in the future",
             Doubt::Partial => "which has only a part of the claim",
             Doubt::Suspect => "whose drill has failed, perhaps only because it had no sandbox",
@@ -168,6 +174,7 @@ pub fn plan<'a>(points: &[&'a Point], claims: &Claims, is_wanted: &dyn Fn(&str) 
             plan.add_group(group, &together);
         }
         plan.add_split(groups, &together);
+        plan.doubt_what_peers_gave_up(groups);
     }
     plan
 }
@@ -187,6 +194,13 @@ impl Member<'_, '_> {
     fn is_saved(&self) -> bool {
         self.holders.iter().any(|point| !point.is_damaged_for(self.name) && self.is_in(point))
     }
+}
+
+/// What made that drill fail is probably in this point, too, unless a restore has removed it.
+fn follows_failed_drill(point: &Point, member: &Member) -> bool {
+    let drilled = member.holders.iter().filter(|other| other.drill.is_some() && other.time <= point.time);
+    let last = drilled.filter(|other| member.is_in(other)).max_by_key(|other| other.time);
+    last.is_some_and(|last| last.has_failed_drill() && !member.claim.history.gives_up(last.time))
 }
 
 /// The lowest is the best.
@@ -259,6 +273,7 @@ impl<'a> Plan<'a> {
         for member in group {
             if let Some(point) = chosen.filter(|point| member.is_in(point)) {
                 let doubt = flaws(point).worst().or(match point.held[member.name] {
+                    Extent::Whole if follows_failed_drill(point, member) => Some(Doubt::AfterFailedDrill),
                     Extent::Whole => (point.drill == Some(DrillResult::Inconclusive)).then_some(Doubt::Suspect),
                     Extent::Partial => Some(Doubt::Partial),
                     Extent::WithoutHook => Some(Doubt::FailedHook),
@@ -294,7 +309,29 @@ impl<'a> Plan<'a> {
         let why = Flaws::of(newer, &groups[member.claim.group.as_str()], together).worst();
         let application = member.claim.application.clone();
         let why = why.unwrap_or(Doubt::LacksReplicas);
+        // The other replicas take that point, so the split says more.
+        self.passed_over.retain(|one| one.application != application || !std::ptr::eq(one.point, newer));
         self.splits.push(Split { application, newer, claim: member.name.into(), older, why });
+    }
+
+    /// Such a replica would be ahead of the one that its owner has taken back, with writes that the owner did not want.
+    fn doubt_what_peers_gave_up(&mut self, groups: &BTreeMap<&str, Vec<Member>>) {
+        let members = || groups.values().flatten().filter(|member| !member.claim.is_spare);
+        for member in members() {
+            if let Some(Source { point, doubt }) = self.sources.get_mut(member.name)
+                && doubt.is_none()
+                && members().any(|peer| peer.claim.history.gives_up(point.time) && peer.is_in(point))
+            {
+                *doubt = Some(Doubt::UndoneForPeer);
+            }
+        }
+    }
+
+    /// Whether a replica gets data of a time that its owner has given up for another. Shards may want that, and the
+    /// copies of one database do not, so a person has to agree.
+    pub fn mixes_histories(&self) -> bool {
+        self.sources.values().any(|source| source.doubt == Some(Doubt::UndoneForPeer))
+            || self.splits.iter().any(|split| split.why == Doubt::Undone)
     }
 
     fn pass_over(&mut self, point: &'a Point, application: &Target, why: Doubt) {

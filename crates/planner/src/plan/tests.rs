@@ -68,6 +68,17 @@ fn a_failed_drill_is_the_last_resort_and_damage_is_none() {
 }
 
 #[test]
+fn a_failed_drill_leaves_a_doubt_on_later_points_until_one_passes_or_a_restore_follows() {
+    let drilled = |second, result| Point { drill: Some(result), ..point(second, ALL) };
+    let mut one = claims("db", "data-0");
+    let points = [drilled(2, DrillResult::Failed), point(6, ALL), drilled(7, DrillResult::Passed), point(8, ALL)];
+    assert_eq!(outline(&points[..2], &one, ALL), "data-0@6(AfterFailedDrill)");
+    assert_eq!(outline(&points, &one, ALL), "data-0@8");
+    one.get_mut("data-0").unwrap().history = History::default().with(Restore { to: at(1), at: at(5), left: None });
+    assert_eq!(outline(&points[..2], &one, ALL), "data-0@6");
+}
+
+#[test]
 fn a_drill_that_has_failed_in_a_namespace_leaves_a_doubt() {
     let mut points = [point(1, ALL), point(2, ALL)];
     let drill = stead_kinds::stead::drill::DrillStatus {
@@ -114,6 +125,8 @@ fn replicas_that_come_from_different_points_are_named() {
     all.get_mut("wal-0").unwrap().history = History::default().with(Restore { to: at(1), at: at(5), left: None });
     assert_eq!(splits(&all, ALL), [("data-0".to_owned(), at(1), at(2), Doubt::Undone)]);
     assert_eq!(splits(&all, "data-0 wal-0"), []);
+    assert_eq!(outline(&points, &all, "data-1"), "data-1@2(UndoneForPeer) wal-1@2(UndoneForPeer)");
+    assert_eq!(outline(&points, &all, ALL), "data-0@1 data-1@2(UndoneForPeer) wal-0@1 wal-1@2(UndoneForPeer)");
 }
 
 #[test]

@@ -14,6 +14,7 @@ use jiff::Timestamp;
 use stead_backup_restic::{Access, Backup, Identity, Kind, Run, Task, keep_one_cluster};
 use stead_cli::flags::Restore;
 use stead_planner::claims::{Claims, part_of};
+use stead_planner::clusters::newer_of_successor;
 use stead_planner::history::{Histories, Notes};
 use stead_planner::machines::Machines;
 use stead_planner::point::{Form, Point};
@@ -73,6 +74,8 @@ pub struct Catalog {
     pub base_places: Option<BTreeSet<String>>,
     /// Whose backups these are.
     pub cluster: Identity,
+    /// The newest backup of a cluster that has replaced the one that the user has named.
+    successor: Option<Backup>,
     /// The claims that the running cluster has in the target's namespace.
     pub live: Claims,
     /// For each deleted claim whose volume is retained: the token of that data.
@@ -201,6 +204,8 @@ impl Catalog {
         }
         if let Some(name) = self.query.cluster.as_ref().filter(|_| !backups.is_empty()) {
             let known: BTreeSet<String> = backups.iter().map(|backup| backup.cluster.label()).collect();
+            let last = backups.iter().rfind(|backup| backup.cluster.is_called(name));
+            self.successor = last.and_then(|last| newer_of_successor(&backups, last)).cloned();
             backups.retain(|backup| backup.cluster.is_called(name));
             let known = Vec::from_iter(known).join(", ");
             ensure!(!backups.is_empty(), "it has no such backup of cluster {name}, only of {known}");

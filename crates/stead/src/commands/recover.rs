@@ -72,7 +72,7 @@ pub fn run(mut asked: Recover) -> Result<()> {
                 return Ok(());
             }
             show::plan(&plan);
-            if asked.dry_run || !is_agreed(&asked, &plan)? {
+            if asked.dry_run || !is_agreed(&asked, &look, &plan)? {
                 return end_without_steps(&asked, &look, &wishes, &plan);
             }
             agreed.clone_from(&plan.steps);
@@ -107,11 +107,13 @@ fn is_plain_call_of_script(asked: &Recover) -> bool {
     !has_later_flag && Consent::of(asked.yes) == Consent::Unattended
 }
 
-fn is_agreed(asked: &Recover, plan: &Plan) -> Result<bool> {
+fn is_agreed(asked: &Recover, look: &Look, plan: &Plan) -> Result<bool> {
     if plan.steps.is_empty() {
         return Ok(false);
     }
-    Consent::for_plan(asked.yes, asked.plan.as_deref(), &show::id_of(plan)).ask("Take these steps?")
+    // Whoever names a backup has chosen.
+    let risk = look.found.risk.filter(|_| asked.backup.is_none());
+    Consent::for_plan(asked.yes, asked.plan.as_deref(), &show::id_of(plan), risk).ask("Take these steps?")
 }
 
 fn end_without_steps(asked: &Recover, look: &Look, wishes: &Wishes, plan: &Plan) -> Result<()> {

@@ -30,8 +30,12 @@ impl Consent {
         }
     }
 
-    /// `--yes --plan ID` agrees to no other plan.
-    pub fn for_plan(yes: bool, agreed: Option<&str>, id: &str) -> Consent {
+    /// `--yes --plan ID` agrees to no other plan, and `--yes` alone to none with a risk.
+    pub fn for_plan(yes: bool, agreed: Option<&str>, id: &str, risk: Option<&str>) -> Consent {
+        if let Some(risk) = risk.filter(|_| yes && agreed.is_none()) {
+            crate::tell!("--yes alone does not agree to this plan, because {risk}.");
+            return Consent::of(false);
+        }
         let is_other_plan = agreed.is_some_and(|agreed| agreed != id);
         if is_other_plan {
             crate::tell!("This is not the plan that --plan names.");

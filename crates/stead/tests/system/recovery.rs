@@ -224,6 +224,31 @@ fn the_replacement_of_a_single_server_stops_when_the_original_returns() {
 }
 
 #[test]
+fn a_second_recovery_from_the_same_backup_knows_the_first() {
+    let rack = Rack::bare("recovery-twice");
+    let cluster = &rack.cluster;
+    cluster.sh(&rack.up("a", "")).ok();
+    create_set(cluster, 1);
+    cluster.sh(&format!("{PASSWORD}; stead repository add disk {REPOSITORY} --data-dir a")).ok();
+    back_up(cluster, "a");
+    let original = cluster.value("namespace kube-system", "{.metadata.uid}");
+    destroy(&rack, &["a"]);
+    recover(cluster, "b", &format!("--from {REPOSITORY}"));
+    rack.ask("b");
+    cluster.eventually("kubectl exec db-0 -- true && ls repository/stead-machines/*");
+    cluster.sh("on b stead backup sts/db --to disk --data-dir b").ok();
+    let again = |flags: &str| {
+        cluster.sh(&format!("{PASSWORD}; on c stead recover --yes --from {REPOSITORY} {flags} --data-dir c"))
+    };
+    let refused = again("");
+    assert!(refused.code != 0 && refused.out.contains("the cluster still runs at 192.168.1.2"), "{refused}");
+    destroy(&rack, &["b"]);
+    let refused = again(&format!("--cluster {original}"));
+    assert!(refused.code != 0 && refused.out.contains("has replaced this one, and has NEWER backups"), "{refused}");
+    again("").ok();
+}
+
+#[test]
 fn a_machine_that_joined_after_the_backup_keeps_its_newer_data() {
     let rack = Rack::bare("recovery-later");
     let cluster = &rack.cluster;

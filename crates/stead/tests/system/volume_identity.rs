@@ -218,10 +218,17 @@ fn restored_objects_start_no_pod_on_the_retained_volume_of_an_earlier_claim() {
 fn replicas_come_from_two_histories_only_by_the_id_of_the_plan() {
     let cluster = &sets::cluster("split", 1);
     sets::roll_out(cluster, &sets::manifest(cluster, "db", &[]));
-    cluster.stead("backup sts/db").ok();
+    cluster.sh("RESTIC_PASSWORD=x stead repository add disk local:$PWD/restic --data-dir data").ok();
+    cluster.stead("backup sts/db --to disk").ok();
     let first = cluster.value("setbackups", "{.items[0].metadata.name}");
-    cluster.stead("backup sts/db").ok();
-    cluster.stead(&format!("restore pvc/data-db-1 -n default --backup {first} --yes")).ok();
+    cluster.stead("backup sts/db --to disk").ok();
+    cluster.stead(&format!("restore pvc/data-db-1 -n default --backup {first} --yes")).says("the other replicas");
+    let lost = cluster.value("pvc data-db-2", "{.spec.volumeName}");
+    cluster.sh(&format!("stead down --data-dir data && rm -r data/nodes/node-0/volumes/{lost}")).ok();
+    cluster.start("").ok();
+    let stopped = cluster.stead("recover --yes");
+    assert!(stopped.code != 0 && stopped.out.contains("given up for another replica"), "{stopped}");
+    cluster.sh(stopped.out.lines().last().unwrap()).says("done: restore claim default/data-db-2");
     let refused = cluster.stead("restore sts/db --yes");
     assert!(refused.code != 0 && refused.out.contains("DIFFERENT moments"), "{refused}");
     cluster.stead(&format!("restore sts/db --backup {first} --yes")).ok();

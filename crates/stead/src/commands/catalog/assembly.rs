@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use stead_api::Key;
 use stead_backup_format::archive::Contents;
 use stead_backup_format::manifest::{Gap, Manifest, Volume};
-use stead_backup_restic::Member;
+use stead_backup_restic::{Backup, Member};
 use stead_control::facts::list;
 use stead_control::facts::matching::NEEDS_SOURCE;
 use stead_control::names::{DIRECTORY_PROVISIONER, POD, REPOSITORY, SERVICE, STATEFUL_SET};
@@ -93,10 +93,27 @@ impl Catalog {
         assembly
     }
 
+    /// Why a plan may not give the data that its user counts on. Only one who has seen it can agree to that.
+    pub fn risk(&self, plan: &Plan) -> Option<&'static str> {
+        if plan.mixes_histories() {
+            Some("a replica would get data of a time that you have given up for another")
+        } else if self.successor.is_some() {
+            Some("the cluster that has replaced this one has newer backups")
+        } else {
+            None
+        }
+    }
+
     /// What a person has to know of a plan besides its sources.
     pub fn remarks(&self, plan: &Plan) -> Vec<String> {
         let mut remarks = Vec::from_iter(plan.passed_over.iter().map(ToString::to_string));
         remarks.extend(plan.splits.iter().map(ToString::to_string));
+        if let Some(Backup { cluster, time, .. }) = &self.successor {
+            let cluster = cluster.label();
+            remarks.push(format!(
+                "cluster {cluster} has replaced this one, and has NEWER backups, up to {time:.0}; --cluster {cluster} takes those"
+            ));
+        }
         for (claim, Source { point, doubt }) in &plan.sources {
             remarks.extend(doubt.map(|doubt| format!("claim {claim} comes from {point}, {doubt}")));
         }

@@ -8,7 +8,7 @@ use stead_cli::flags::Recover;
 use stead_client::Client;
 use stead_planner::claims::{Claims, key_of};
 use stead_planner::plan::plan;
-use stead_recovery::findings::{Saved, Volume, VolumeKind};
+use stead_recovery::findings::{Findings, Saved, Volume, VolumeKind};
 
 use super::objects::Objects;
 use crate::commands::catalog::entry::Entry;
@@ -65,16 +65,12 @@ pub fn saved(entry: &Entry) -> Saved {
     Saved { place: entry.place(), id: entry.listing().map(|backup| backup.id.clone()), time: entry.point.time }
 }
 
-/// Gives the volumes of these claims their backups. Returns the remarks on that choice.
-pub fn choose(
-    catalog: &mut Catalog,
-    objects: &Objects,
-    volumes: &mut [Volume],
-    lost: &BTreeSet<String>,
-) -> Result<Vec<String>> {
+/// Gives the volumes of these claims their backups, and adds the remarks on that choice.
+pub fn choose(catalog: &mut Catalog, objects: &Objects, found: &mut Findings, lost: &BTreeSet<String>) -> Result<()> {
     if lost.is_empty() {
-        return Ok(Vec::new());
+        return Ok(());
     }
+    let volumes = &mut found.volumes;
     let mut claims: Claims = if objects.is_live {
         catalog.add_findings(Client::new(&catalog.query.data_dir.clone()))?;
         catalog.live.clone()
@@ -120,5 +116,7 @@ pub fn choose(
         }
     }
     remarks.dedup();
-    Ok(remarks)
+    found.remarks.extend(remarks);
+    found.risk = catalog.risk(&chosen);
+    Ok(())
 }

@@ -72,7 +72,7 @@ impl Look {
         let remains = |node: &str| found.machines.iter().any(|one| one.name == node && !wishes.counts_as_lost(one));
         let lost = found.volumes.iter().filter(|volume| volume.is_missing || !remains(&volume.node));
         let lost = lost.map(|volume| volume.claim.clone()).collect();
-        found.remarks = backups::choose(&mut catalog, &objects, &mut found.volumes, &lost)?;
+        backups::choose(&mut catalog, &objects, &mut found, &lost)?;
         if matches!(found.here, Here::NoObjects(_)) && !found.is_ha {
             catalog.read_records()?;
             found.remarks.extend(catalog.assemble().remark_on_unknown_nodes());

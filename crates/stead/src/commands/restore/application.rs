@@ -15,8 +15,7 @@ use stead_json::{Value, json};
 use stead_kinds::networkpolicy::separation::Separation;
 use stead_kinds::statefulset::addresses::Addresses;
 use stead_planner::application::references;
-use stead_planner::claims::{key_of, name_of, part_of};
-use stead_planner::plan::Doubt;
+use stead_planner::claims::{Claim, key_of, name_of, part_of};
 use stead_planner::selection::{self, Objects, fresh};
 use stead_planner::target::Target;
 
@@ -43,15 +42,8 @@ pub fn run(asked: &Restore, target: Target) -> Result<()> {
     let shown = Work::plan(client, &catalog, asked)?;
     shown.print();
     let id = confirm::plan_id(&shown.steps);
-    let mut is_agreed = asked.yes;
-    if is_agreed
-        && asked.plan.is_none()
-        && let Some(risk) = shown.risk()
-    {
-        tell!("--yes alone does not agree to this plan, because {risk}.");
-        is_agreed = false;
-    }
-    if asked.dry_run || !Consent::for_plan(is_agreed, asked.plan.as_deref(), &id).ask("Take these steps?")? {
+    let consent = Consent::for_plan(asked.yes, asked.plan.as_deref(), &id, shown.risk());
+    if asked.dry_run || !consent.ask("Take these steps?")? {
         tell!("\nTo take these steps, run:\n{}", command(asked, &catalog.query, Some(&id)));
         ensure!(asked.dry_run, "nothing was changed");
         return Ok(());
@@ -261,6 +253,22 @@ impl<'a> Work<'a> {
                 self.remarks.push(format!("no backup has the data of claim {claim}"));
             }
         }
+        let mut applications = BTreeSet::new();
+        for claim in plan.sources.keys().filter_map(|claim| catalog.live.get(claim)) {
+            let stays = |(name, other): (&String, &Claim)| {
+                other.application == claim.application
+                    && !other.is_spare
+                    && !other.is_part_of(name, &catalog.query.target)
+                    && !plan.sources.contains_key(name)
+            };
+            if applications.insert(&claim.application) && catalog.live.iter().any(stays) {
+                let whole = claim.whole().arguments();
+                self.remarks.push(format!(
+                    "the other replicas of {whole} keep today's data. If they follow this one, let them copy it anew, or \
+                     take all back with `stead restore {whole}`. Then back up, so that one backup fits all of them"
+                ));
+            }
+        }
         let own = catalog.query.own.clone().unwrap_or_default();
         if ![&own.id, &String::new()].into_iter().chain(&own.ancestors).any(|id| *id == catalog.cluster.id) {
             self.remarks.push(format!("these are the backups of ANOTHER cluster, {}", catalog.cluster.label()));
@@ -272,12 +280,11 @@ impl<'a> Work<'a> {
         let catalog = self.assembly.catalog;
         if !catalog.troubles.is_empty() && catalog.query.backup.is_none() {
             Some("a place that cannot be read may have a newer backup")
-        } else if self.assembly.plan.splits.iter().any(|split| split.why == Doubt::Undone) {
-            Some("some replicas would get data of a time that you have given up for another replica")
         } else if self.outdated.iter().any(Outdated::forgets_leader) {
             Some("the restore point does not say which member led")
         } else {
-            None
+            // Whoever names a backup has chosen.
+            catalog.risk(&self.assembly.plan).filter(|_| catalog.query.backup.is_none())
         }
     }
 
