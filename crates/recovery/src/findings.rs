@@ -92,7 +92,7 @@ pub struct Volume {
     pub copy_on: Option<String>,
     /// Another node with a later copy, which the controller gives to the claim.
     pub moved_to: Option<String>,
-    /// Data of its claim that no PersistentVolume names. The claim may have been made anew since the objects were saved.
+    /// An orphan of its claim, which may have been made anew since the objects were saved.
     pub orphan: Option<Orphan>,
     /// The backup that `stead_planner` has chosen for it.
     pub backup: Option<Saved>,
