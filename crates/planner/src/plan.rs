@@ -317,11 +317,11 @@ impl<'a> Plan<'a> {
     /// Such a replica would be ahead of the one that its owner has taken back, with writes that the owner did not want.
     fn doubt_what_peers_gave_up(&mut self, groups: &BTreeMap<&str, Vec<Member>>) {
         let members = || groups.values().flatten().filter(|member| !member.claim.is_spare);
+        let mut is_given_up_at: BTreeMap<Timestamp, bool> = BTreeMap::new();
         for member in members() {
-            if let Some(Source { point, doubt }) = self.sources.get_mut(member.name)
-                && doubt.is_none()
-                && members().any(|peer| peer.claim.history.gives_up(point.time) && peer.is_in(point))
-            {
+            let Some(Source { point, doubt: doubt @ None }) = self.sources.get_mut(member.name) else { continue };
+            let gives_up = |peer: &Member| peer.claim.history.gives_up(point.time) && peer.is_in(point);
+            if *is_given_up_at.entry(point.time).or_insert_with(|| members().any(gives_up)) {
                 *doubt = Some(Doubt::UndoneForPeer);
             }
         }
