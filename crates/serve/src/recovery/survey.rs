@@ -123,7 +123,10 @@ fn machine_of(node: &Object, config: &Config) -> Machine {
     let value = node.value();
     let published = list(&value["status"]["addresses"]).iter();
     let mut published = published.filter_map(|entry| entry["address"].as_str()?.parse::<Ipv4Addr>().ok());
-    let of_single_server = published.find(|address| !config.pod_cidr.contains(*address));
+    // A recovered cluster may have other ranges than the settings of its backup.
+    let own_range = value["spec"]["podCIDR"].as_str().and_then(|text| text.parse().ok()).unwrap_or(config.pod_cidr);
+    let of_single_server =
+        published.find(|address| !config.pod_cidr.contains(*address) && !own_range.contains(*address));
     let is_tainted = list(&value["spec"]["taints"]).iter().any(|taint| taint["effect"] != "PreferNoSchedule");
     Machine {
         name: node.key.name.to_string(),

@@ -232,7 +232,9 @@ fn a_second_recovery_from_the_same_backup_knows_the_first() {
     cluster.sh(&format!("{PASSWORD}; stead repository add disk {REPOSITORY} --data-dir a")).ok();
     back_up(cluster, "a");
     let original = cluster.value("namespace kube-system", "{.metadata.uid}");
-    destroy(&rack, &["a"]);
+    // Its data directory stays, so the recovered cluster gets other ranges of addresses.
+    cluster.sh("on a stead down --data-dir a").ok();
+    rack.connect("a", false);
     recover(cluster, "b", &format!("--from {REPOSITORY}"));
     rack.ask("b");
     cluster.eventually("kubectl exec db-0 -- true && ls repository/stead-machines/*");
