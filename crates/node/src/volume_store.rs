@@ -27,6 +27,9 @@ pub const STAGING_PREFIX: &str = ".move-";
 pub struct Expected {
     pub uid: String,
     pub claim: String,
+    pub claim_uid: Option<String>,
+    /// See `Identity::left_by`.
+    pub left_by: Option<String>,
     /// A volume that is released or deleted does not take over the data of another with the same name.
     pub is_released: bool,
     /// The failovers of a replicated volume are counted in its object.
@@ -312,11 +315,11 @@ pub trait VolumeStore {
     /// Gives a volume of this node its first identity, keeps its owner up to date, and opens it when that is allowed.
     fn update(&mut self, name: &str, expected: &Expected) -> Result<()> {
         // A restored copy is what the administrator has asked for.
-        if !expected.given_up.is_empty()
-            && let Some(own) = self.identity(name)?.filter(|own| own.is_whole() && !own.is_given_up)
-            && expected.given_up.contains(&own.token)
-        {
-            self.give_up(name, &own.token)?;
+        if let Some(own) = self.identity(name)?.filter(|own| own.is_whole() && !own.is_given_up) {
+            let has_deleted_claim = !expected.is_released && own.left_by.is_some() && own.left_by == expected.claim_uid;
+            if has_deleted_claim || expected.given_up.contains(&own.token) {
+                self.give_up(name, &own.token)?;
+            }
         }
         self.settle_doubt(name, expected)?;
         let is_foreign = expected.is_released && !self.belongs_to(name, &expected.uid)?;
@@ -349,6 +352,9 @@ pub trait VolumeStore {
         next.uid.clone_from(&expected.uid);
         if !expected.claim.is_empty() {
             next.claim.clone_from(&expected.claim);
+        }
+        if expected.left_by.is_some() || !expected.is_released {
+            next.left_by = expected.left_by.clone().filter(|_| expected.is_released);
         }
         next.generation = next.generation.max(expected.least_generation);
         // Objects that lack the record of a hand-over may be from before its move sealed the volume.

@@ -67,6 +67,8 @@ pub enum Link {
     SnapshotOn(String),
     /// The VolumeSnapshotContents of the retained SetBackup with this id.
     Retained(String),
+    /// The released volumes of deleted claims with this key.
+    ReleasedBy(Key),
     /// Volumes whose node cannot make or find their directory.
     DirectoryError,
     /// Volumes and snapshot contents that are still to be copied from the directory with this name.

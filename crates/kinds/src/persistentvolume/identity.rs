@@ -22,6 +22,8 @@ pub const NOTICE: &str = "stead.local/copy-notice";
 pub const ADOPT: &str = "stead.local/adopt-copy";
 /// On a volume, by an administrator: for each node, the token of a copy that is not wanted. See [`dismissed`].
 pub const DISMISSED: &str = "stead.local/dismissed-copies";
+/// On a released volume, by the controller: the uid of its claim, once another claim of that name has a volume.
+pub const LEFT_BY: &str = "stead.local/left-by-claim";
 /// On the Lease of a node, by that node: the [`Report`] of copies that may have a rival elsewhere.
 pub const HELD: &str = "stead.local/volume-copies";
 /// On the Lease of a node, by the controller: the part of that report which the node is to delete, set aside or mark.
@@ -51,6 +53,9 @@ pub struct Identity {
     /// until an administrator adopts it.
     #[serde(default, rename = "givenUp", skip_serializing_if = "std::ops::Not::not")]
     pub is_given_up: bool,
+    /// See [`LEFT_BY`]. Objects in which that claim still has this copy are outdated, and the copy is then given up.
+    #[serde(default, rename = "leftBy", skip_serializing_if = "Option::is_none")]
+    pub left_by: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,6 +120,7 @@ impl Identity {
         let mut next =
             Identity { token, generation: self.generation.saturating_add(step), state: State::Open, ..self.clone() };
         next.is_given_up = false;
+        next.left_by = None;
         if self.is_whole() {
             next.ancestors.push(self.token.clone());
         } else {

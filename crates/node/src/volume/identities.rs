@@ -16,7 +16,7 @@ use stead_kinds::machine::{NODE_LEASES, epoch};
 use stead_kinds::names::NODE;
 use stead_kinds::persistentvolume::directory;
 use stead_kinds::persistentvolume::identity::{
-    self, ADOPT, DISMISSED, Identity, NOTICE, Record, Report, SUPERSEDED, State,
+    self, ADOPT, DISMISSED, Identity, LEFT_BY, NOTICE, Record, Report, SUPERSEDED, State,
 };
 use stead_kinds::persistentvolume::moves::{self, Move, SEALED};
 use stead_kinds::persistentvolume::replicas::Replicas;
@@ -140,6 +140,7 @@ fn is_sealed(volume: &Object) -> bool {
 fn expected(volume: &Object, node: &str, epoch: &str) -> Expected {
     let typed = volume.view::<PersistentVolume>();
     let claim = typed.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
+    let claim_uid = claim.and_then(|claim| claim.uid.clone());
     let claim = claim.and_then(|claim| Some(format!("{}/{}", claim.namespace.as_ref()?, claim.name.as_ref()?)));
     let phase = typed.status.as_ref().and_then(|status| status.phase.as_deref());
     let opening = match identity::newest(volume, epoch) {
@@ -153,6 +154,8 @@ fn expected(volume: &Object, node: &str, epoch: &str) -> Expected {
     Expected {
         uid: volume.meta.uid.clone(),
         claim: claim.unwrap_or_default(),
+        claim_uid,
+        left_by: volume.meta.annotation(LEFT_BY).map(str::to_owned),
         is_released: volume.meta.is_deleting() || matches!(phase, Some("Released" | "Failed")),
         least_generation: Replicas::of(volume).map_or(0, |replicas| replicas.term.saturating_add(1)),
         is_recorded_elsewhere: record.as_ref().is_some_and(|record| record.node != node),

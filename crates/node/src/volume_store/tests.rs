@@ -214,3 +214,19 @@ fn a_copy_that_is_given_up_waits_whatever_the_objects_say_until_it_is_adopted() 
         assert_eq!(store.directories[NAME], [0]);
     }
 }
+
+#[test]
+fn a_retained_copy_serves_any_claim_but_the_one_that_was_replaced() {
+    for (claim, is_usable) in [("deleted", false), ("another", true)] {
+        let [mut store, ..] = machines();
+        let bound_to = |uid: &str| Expected { uid: "v1".into(), claim_uid: Some(uid.into()), ..Expected::default() };
+        let released = Expected { is_released: true, left_by: Some("deleted".into()), ..bound_to("deleted") };
+        store.update(NAME, &released).unwrap();
+        store.require_open(NAME).unwrap();
+        store.update(NAME, &bound_to(claim)).unwrap();
+        assert_eq!(store.require_open(NAME).is_ok(), is_usable);
+        store.update(NAME, &Expected { is_adopted: true, ..bound_to(claim) }).unwrap();
+        store.update(NAME, &bound_to(claim)).unwrap();
+        store.require_open(NAME).unwrap();
+    }
+}

@@ -197,21 +197,33 @@ fn restored_objects_start_no_pod_on_the_retained_volume_of_an_earlier_claim() {
     let cluster = &with_database("retained-anew");
     let retain = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
     cluster.kubectl(&format!("patch $(kubectl get pv -o name) -p '{retain}'")).ok();
-    cluster.eventually("kubectl get pv -o json | grep token");
-    cluster.stead("backup all.tar --volumes").ok();
-    cluster.sh("kubectl delete sts db --cascade=foreground && kubectl delete pvc --all").ok();
-    cluster.eventually("kubectl get pv | grep Released");
-    cluster.stead("restore sts/db -n default --from all.tar --yes").ok();
-    cluster.eventually("kubectl exec db-0 -- sh -c 'echo tuesday > /data/day'");
-    let current = cluster.value("pvc data-db-0", "{.spec.volumeName}");
-    let node = cluster.value("pod db-0", "{.spec.nodeName}");
-    cluster.eventually(&format!("grep data-db-0 data/nodes/{node}/volumes/.identities/{current}"));
-    cluster.stead("down").ok();
-    cluster.stead("restore all.tar --keep-volumes").ok();
-    cluster.start("").ok();
-    cluster.eventually(&format!("stead status --data-dir data | grep 'was given up for another; .*adopt {current}'"));
-    cluster.stead(&format!("{} --yes", advice(cluster, "adopt"))).ok();
-    runs_with(cluster, &node, "tuesday");
+    let identities = "data/nodes/*/volumes/.identities";
+    for is_restored in [true, false] {
+        let earlier = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+        cluster.eventually(&format!("kubectl get pv {earlier} -o json | grep token"));
+        cluster.sh("rm -f all.tar && stead backup all.tar --volumes --data-dir data").ok();
+        cluster.sh("kubectl scale sts db --replicas 0 && kubectl delete pvc --all").ok();
+        cluster.eventually(&format!("kubectl get pv {earlier} | grep Released"));
+        if is_restored {
+            cluster.stead("restore sts/db -n default --from all.tar --yes").ok();
+        }
+        cluster.kubectl("scale sts db --replicas 1").ok();
+        cluster.eventually(&format!("kubectl exec db-0 -- sh -c 'echo after {earlier} > /data/day'"));
+        let current = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+        let node = cluster.value("pod db-0", "{.spec.nodeName}");
+        cluster.eventually(&format!("grep data-db-0 {identities}/{current} && grep leftBy {identities}/{earlier}"));
+        cluster.stead("down").ok();
+        // Its machine may have been away. Then only the restore has left a note.
+        if is_restored {
+            cluster.sh(&format!("sed -i 's/,\"leftBy\":\"[^\"]*\"//' {identities}/{earlier}")).ok();
+        }
+        cluster.stead("restore all.tar --keep-volumes").ok();
+        cluster.start("").ok();
+        cluster.eventually(&format!("stead status --data-dir data | grep 'given up for another; .*adopt {current}'"));
+        cluster.stead("recover --yes").fails();
+        cluster.stead(&format!("volume adopt {current} --yes")).ok();
+        runs_with(cluster, &node, &format!("after {earlier}"));
+    }
 }
 
 #[test]

@@ -46,6 +46,9 @@ pub fn of_volume(volume: &Object) -> Vec<Link> {
     links.extend(pending_copy(volume).into_iter().chain(replicas::is_replicated(volume).then_some(Link::Replicated)));
     links.extend(volume.meta.annotation(DISPLACED_FROM).map(|_| Link::Displaced));
     links.extend(directory::error(volume).map(|_| Link::DirectoryError));
+    if typed.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Released") {
+        links.extend(crate::facts::volume::claim_of(volume).map(Link::ReleasedBy));
+    }
     let is_marked = [ADOPT, NOTICE].iter().any(|name| volume.meta.annotation(name).is_some());
     if is_marked || Record::of(volume).is_some_and(|record| !record.identity.is_open()) {
         links.push(Link::CopyInDoubt);

@@ -19,7 +19,7 @@ use stead_kinds::defaulting::put;
 use stead_kinds::machine::{ROLL_CALL, epoch, has_joined};
 use stead_kinds::persistentvolume::disks::disk_of;
 use stead_kinds::persistentvolume::identity::{
-    self, ADOPT, DISMISSED, HELD, Identity, NEWEST, NOTICE, RECORD, Record, Report, SUPERSEDED, State,
+    self, ADOPT, DISMISSED, HELD, Identity, LEFT_BY, NEWEST, NOTICE, RECORD, Record, Report, SUPERSEDED, State,
 };
 use stead_kinds::persistentvolume::moves::{self, Move, SEALED};
 use stead_planner::copies::{Age, Disposal, compare, judge_stale};
@@ -32,6 +32,7 @@ use crate::controllers::cluster::garbage::pods::is_out_of_service;
 use crate::facts::matching::claim_uid;
 use crate::facts::names::{CLAIM, LEASE, NAMESPACE, NODE, NODE_LEASES, VOLUME, VOLUME_MOVE};
 use crate::facts::state::is_node_ready;
+use crate::facts::volume::claim_of;
 use crate::index::links::Link;
 use crate::plan::lookup::claim_of_volume;
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
@@ -41,6 +42,10 @@ pub const CONTROLLER: Controller = Controller {
     settles: Settles::Never,
     watches: &[
         Watch { kind: VOLUME, keys: woken_by_volume },
+        Watch {
+            kind: CLAIM,
+            keys: |view, event| view.index.links.with(&Link::ReleasedBy(event.key().clone())).cloned().collect(),
+        },
         Watch { kind: VOLUME_MOVE, keys: |view, event| keys_of_move(view, &event.object) },
         Watch { kind: LEASE, keys: woken_by_lease },
         Watch { kind: NODE, keys: woken_by_node },
@@ -222,7 +227,7 @@ fn ask_about_own_copy(view: &View, volume: &Object, node: &str) -> String {
     };
     let remedy = match other_copy(view, volume, &own.claim) {
         Some(Place { directory, node: other }) => {
-            format!("`stead volume adopt {directory} --node {other}` starts them on the copy of node {other}")
+            format!("`stead volume adopt {directory} --node {other}` starts them on the other copy")
         }
         None => format!(
             "start or join the machine that has the other (if that is lost, `stead volume dismiss {name} --node {node}` \
@@ -387,6 +392,13 @@ fn forget_spent_dismissal(view: &View, volume: &Object, value: &mut Value) {
     }
 }
 
+/// The uid of the deleted claim of a released volume, if a new claim has gone on under its name.
+fn replaced_claim(view: &View, volume: &Object) -> Option<String> {
+    let uid = claim_uid(volume)?;
+    let successor = view.at(&claim_of(volume)?).filter(|claim| claim.meta.uid != uid)?;
+    successor.value()["spec"]["volumeName"].is_string().then_some(uid)
+}
+
 /// Moves the note of an adoption from the volume to its claim, and corrects the notes that the volume disproves.
 fn update_history(view: &View, volume: &Object, value: &mut Value, plan: &mut Plan) {
     // Until the volume is bound, the claim of that name may be the one that it is to replace.
@@ -418,6 +430,7 @@ fn carry_out(view: &View, volume: &Object, decision: Decision) -> Plan {
     annotate(&mut value, NOTICE, None);
     forget_spent_dismissal(view, volume, &mut value);
     update_history(view, volume, &mut value, &mut plan);
+    annotate(&mut value, LEFT_BY, replaced_claim(view, volume));
     match decision {
         Decision::Nothing => {}
         Decision::Notice(text) => {
