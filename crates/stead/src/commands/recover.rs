@@ -42,7 +42,11 @@ pub fn run(mut asked: Recover) -> Result<()> {
     let mut left_over = Vec::new();
     let mut is_resumed = false;
     loop {
-        let look = Look::take(&asked, &wishes)?;
+        let mut look = Look::take(&asked, &wishes)?;
+        // After a step for the server, --backup has named the objects, and its user has not heard of any orphan.
+        if taken.is_empty() && asked.backup.is_some() {
+            look.found.volumes.iter_mut().for_each(|volume| volume.orphan = None);
+        }
         if taken.is_empty() && site::has_taken_over(&asked, &look, &mut wishes) {
             tell!("An earlier run has restored the site on this machine.");
             is_resumed = true;

@@ -180,7 +180,13 @@ fn a_claim_that_was_made_anew_after_the_objects_were_saved_goes_on_with_its_data
     let advice = format!("stead volume adopt {current}");
     assert!(stopped.code != 0 && stopped.err.contains(&advice), "{stopped}");
 
-    // Its owner takes the backup all the same, and regrets that.
+    cluster.stead(&format!("volume adopt {current} --yes")).ok();
+    has("wednesday");
+    cluster.eventually("stead backup all.tar --volumes --data-dir data");
+
+    // The second time, its owner takes the backup all the same, and regrets that.
+    cluster.sh("stead down --data-dir data && rm -r data/store").ok();
+    let stopped = cluster.sh(recover);
     let backup = stopped.err.split("add --backup ").nth(1).unwrap().split(' ').next().unwrap();
     cluster.sh(&format!("{recover} --backup {backup}")).ok();
     has("tuesday");

@@ -18,6 +18,7 @@ use stead_planner::machines::Machines;
 use stead_recovery::findings::{Findings, Here, Reach, Volume};
 use stead_recovery::plan::Wishes;
 use stead_serve::config::Config;
+use stead_serve::recovery::renewal::last_cluster;
 use stead_serve::recovery::survey::{self, Survey};
 
 use super::objects::{Objects, find_copies};
@@ -25,6 +26,7 @@ use super::{backups, site};
 use crate::commands::catalog::Catalog;
 use crate::commands::catalog::entry::Entry;
 use crate::commands::lifecycle::data_disk;
+use crate::commands::volume::dismiss::is_undecided;
 use crate::terminal::progress;
 
 /// An election must not pass for the loss of the quorum.
@@ -54,9 +56,6 @@ impl Look {
             let answering = found.machines.iter().filter(|machine| machine.reach == Reach::Answers);
             let names: Vec<&str> = answering.map(|machine| machine.name.as_str()).collect();
             find_copies(dir, &names, &mut found.volumes)?;
-            if asked.backup.is_some() {
-                found.volumes.iter_mut().for_each(|volume| volume.orphan = None);
-            }
             // Such a server works through the members of the others.
             if members.iter().any(|member| member.is_own && member.state == MemberState::Unreachable)
                 && let Some(why) = survey::damage_of_member(dir, &config)?
@@ -87,7 +86,9 @@ impl Look {
             if let Some(choice) = open_choice(dir, volume) {
                 obstacles.push(choice);
             } else if let Some(notice) = object.and_then(|object| object.meta.annotation(NOTICE)) {
-                found.remarks.push(format!("claim {}: {notice}", volume.claim));
+                let is_waiting = is_undecided(Client::new(dir), &volume.node, &volume.name)?;
+                let list = if is_waiting { &mut obstacles } else { &mut found.remarks };
+                list.push(format!("claim {}: {notice}", volume.claim));
             }
         }
         Ok(Look { found, catalog, obstacles, flags: Vec::new() })
@@ -177,7 +178,12 @@ fn survey_machine(dir: &Path, config: &Config, members: &[Member]) -> Result<(Fi
     let works = state == Here::Works;
     let live = if works { Objects::of_running(dir)? } else { Objects::default() };
     let Survey { found, stored_objects } = survey::of_machine(dir, config, state, members, &live.snapshot)?;
-    Ok((found, if works { live } else { Objects::of_snapshot(stored_objects) }))
+    let mut objects = if works { live } else { Objects::of_snapshot(stored_objects) };
+    // Its repository may also have the backups of copies. One of several servers may have missed a recovery.
+    if objects.identity.is_none() && !found.is_ha {
+        objects.identity = last_cluster(dir);
+    }
+    Ok((found, objects))
 }
 
 fn state_of_process(dir: &Path, config: &Config) -> Here {

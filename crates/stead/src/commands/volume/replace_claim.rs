@@ -11,8 +11,11 @@ use stead_client::Client;
 use stead_control::facts::list;
 use stead_control::names::{CLAIM, POD, VOLUME};
 use stead_json::{Value, json};
+use stead_kinds::persistentvolume::directory::DIRECTORY_ERROR;
+use stead_transfer::saved::node_of;
 
 use super::adopt::{POLL_EVERY, bound_claim};
+use super::dismiss::is_undecided;
 use crate::complain;
 use crate::terminal::confirm::Consent;
 
@@ -93,6 +96,7 @@ impl Occupant {
                 successor["metadata"]["annotations"][&**name] = value.clone();
             }
         }
+        let mut unusable = Vec::new();
         // The claim may have got a volume while the question was open.
         for volume in client.objects(VOLUME, "")? {
             let name = volume["metadata"]["name"].as_str().unwrap_or_default();
@@ -104,7 +108,14 @@ impl Occupant {
             }
             let retain = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
             client.patch_object(&Key::new(VOLUME, "", name), &retain)?;
-            complain!("the present volume is kept; `stead volume adopt {name}` changes back to it");
+            let node = node_of(&volume).unwrap_or_default();
+            let is_missing = volume["metadata"]["annotations"][DIRECTORY_ERROR].is_string();
+            if !is_missing {
+                complain!("the present volume is kept; `stead volume adopt {name}` changes back to it");
+            }
+            if is_missing || is_undecided(client, node, name)? {
+                unusable.push(Key::new(VOLUME, "", name));
+            }
         }
         client.delete_object(&self.key)?;
         for pod in pods_of(client, &self.key)?.iter().filter(|pod| pod.has_controller) {
@@ -114,6 +125,10 @@ impl Occupant {
         while client.object(&self.key)?.is_some_and(|claim| claim["metadata"]["uid"] == meta["uid"]) {
             ensure!(begin.elapsed() < STOP_TIMEOUT, "the pods of the claim have not stopped; run this again");
             std::thread::sleep(POLL_EVERY);
+        }
+        // They would fail each backup of the cluster. Their data, if there is any, stays as an orphan.
+        for volume in &unusable {
+            client.delete_object(volume)?;
         }
         Ok(())
     }
