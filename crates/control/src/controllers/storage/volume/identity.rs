@@ -13,6 +13,7 @@
 #[cfg(test)]
 mod tests;
 
+use k8s_openapi::api::core::v1::PersistentVolume;
 use stead_api::{Key, Object};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
@@ -394,7 +395,9 @@ fn forget_spent_dismissal(view: &View, volume: &Object, value: &mut Value) {
 
 /// The uid of the deleted claim of a released volume, if a new claim has gone on under its name.
 fn replaced_claim(view: &View, volume: &Object) -> Option<String> {
-    let uid = claim_uid(volume)?;
+    let is_released = volume.view::<PersistentVolume>().status.as_ref()?.phase.as_deref() == Some("Released");
+    // Without a record, there is no identity to mark.
+    let uid = claim_uid(volume).filter(|_| is_released && volume.meta.annotation(RECORD).is_some())?;
     let successor = view.at(&claim_of(volume)?).filter(|claim| claim.meta.uid != uid)?;
     successor.value()["spec"]["volumeName"].is_string().then_some(uid)
 }

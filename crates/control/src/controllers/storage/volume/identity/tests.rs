@@ -233,3 +233,24 @@ fn a_copy_in_use_does_not_stay_noted_as_left() {
     report(&mut restored, "a", "yesterday", None);
     assert_eq!(left(restored), ["first"]);
 }
+
+#[test]
+fn a_released_volume_with_an_identity_learns_that_its_claim_was_made_anew() {
+    let left_by = |phase: &str, has_record: bool, successor: Value| {
+        let mut world = cluster(first(State::Open), None);
+        world.put(CLAIM, json!({"metadata": {"namespace": "shop", "name": "data", "uid": "new"}, "spec": successor}));
+        let mut volume = world.view().get(VOLUME, "", "v").unwrap().value();
+        volume["spec"]["claimRef"] = json!({"namespace": "shop", "name": "data", "uid": "old"});
+        volume["status"] = json!({"phase": phase});
+        if !has_record {
+            annotate(&mut volume, RECORD, None);
+        }
+        world.put(VOLUME, volume);
+        replaced_claim(&world.view(), world.view().get(VOLUME, "", "v").unwrap())
+    };
+    let bound = || json!({"volumeName": "w"});
+    assert_eq!(left_by("Released", true, bound()).as_deref(), Some("old"));
+    assert_eq!(left_by("Released", true, json!({})), None);
+    assert_eq!(left_by("Released", false, bound()), None);
+    assert_eq!(left_by("Bound", true, bound()), None);
+}
