@@ -34,7 +34,9 @@ fn containers_get_the_built_in_apparmor_profile() {
     }
     guest
         .host
-        .kubectl("exec plain -- sh -c 'httpd -h /etc && wget -qO- 127.0.0.1/hostname && killall httpd'")
+        .kubectl(
+            "exec plain -- sh -c 'httpd -f -h /etc & until wget -qO- 127.0.0.1/hostname; do sleep 1; done; kill $!'",
+        )
         .says("plain");
     guest.host.kubectl("delete pods --all --now").ok();
     guest.sh("stead doctor --data-dir data").says("ok AppArmor");
