@@ -151,7 +151,8 @@ impl Disk<'_> {
     }
 
     fn mend(&self) {
-        self.0.sh("umount data").ok();
+        // Another mount namespace may keep the aborted file system alive, and a mount of the same file would get that.
+        self.0.sh("umount data && cp --sparse=always disk mended && mv mended disk").ok();
         self.mount();
     }
 }
