@@ -353,9 +353,8 @@ pub trait VolumeStore {
         if !expected.claim.is_empty() {
             next.claim.clone_from(&expected.claim);
         }
-        if expected.left_by.is_some() || !expected.is_released {
-            next.left_by = expected.left_by.clone().filter(|_| expected.is_released);
-        }
+        // The mark outlasts the annotation, which goes when the new claim is deleted too.
+        next.left_by = if expected.is_released { expected.left_by.clone().or(next.left_by) } else { None };
         next.generation = next.generation.max(expected.least_generation);
         // Objects that lack the record of a hand-over may be from before its move sealed the volume.
         let is_unrecorded = matches!(next.state, State::HandedOver { .. }) && expected.recorded.as_ref() != Some(&next);

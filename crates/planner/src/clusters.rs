@@ -37,6 +37,10 @@ impl Identity {
         [&self.name, &self.id, &self.short_id(), &self.label()].iter().any(|own| *own == word)
     }
 
+    fn has_replaced(&self, other: &Identity) -> bool {
+        self.has_taken_over && self.ancestors.contains(&other.id)
+    }
+
     /// The ids of its backups, and of those that each of its ancestors has written before its successor began.
     pub fn lineage(&self, backups: &[&Backup]) -> BTreeSet<String> {
         let mut kept: Vec<&Backup> = Vec::new();
@@ -56,8 +60,8 @@ impl Identity {
 
 /// The newest backup of a cluster that has taken over from the writer of this one, if that is newer still.
 pub fn newer_of_successor<'a>(backups: &'a [Backup], last: &Backup) -> Option<&'a Backup> {
-    let succeeds = |other: &&Backup| other.cluster.has_taken_over && other.cluster.ancestors.contains(&last.cluster.id);
-    backups.iter().filter(succeeds).max_by_key(|backup| backup.time).filter(|backup| backup.time > last.time)
+    let of_successors = backups.iter().filter(|other| other.cluster.has_replaced(&last.cluster));
+    of_successors.max_by_key(|backup| backup.time).filter(|backup| backup.time > last.time)
 }
 
 /// Keeps the backups of one cluster: the running one, else its nearest ancestor, else the only one that no other has
@@ -70,9 +74,8 @@ pub fn keep_one_cluster(backups: &mut Vec<Backup>, running: Option<&Identity>) -
     let mut lineage = running.into_iter().flat_map(|own| std::iter::once(&own.id).chain(&own.ancestors));
     // A cluster that writes on after its successor has begun is not replaced.
     let is_replaced = |last: &Backup| {
-        let succeeds =
-            |other: &&Backup| other.cluster.has_taken_over && other.cluster.ancestors.contains(&last.cluster.id);
-        backups.iter().find(succeeds).is_some_and(|first| first.time > last.time)
+        let first = backups.iter().find(|other| other.cluster.has_replaced(&last.cluster));
+        first.is_some_and(|first| first.time > last.time)
     };
     let living: Vec<&Backup> = newest.values().copied().filter(|last| !is_replaced(last)).collect();
     let chosen = match (lineage.find(|id| newest.contains_key(id)), &living[..]) {

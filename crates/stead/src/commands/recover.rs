@@ -115,9 +115,7 @@ fn is_agreed(asked: &Recover, look: &Look, plan: &Plan) -> Result<bool> {
     if plan.steps.is_empty() {
         return Ok(false);
     }
-    // Whoever names a backup has chosen.
-    let risk = look.found.risk.filter(|_| asked.backup.is_none());
-    Consent::for_plan(asked.yes, asked.plan.as_deref(), &show::id_of(plan), risk).ask("Take these steps?")
+    Consent::for_plan(asked.yes, asked.plan.as_deref(), &show::id_of(plan), look.found.risk).ask("Take these steps?")
 }
 
 fn end_without_steps(asked: &Recover, look: &Look, wishes: &Wishes, plan: &Plan) -> Result<()> {

@@ -95,7 +95,10 @@ impl Catalog {
 
     /// Why a plan may not give the data that its user counts on. Only one who has seen it can agree to that.
     pub fn risk(&self, plan: &Plan) -> Option<&'static str> {
-        if plan.mixes_histories() {
+        if self.query.backup.is_some() {
+            // Whoever names a backup has chosen.
+            None
+        } else if plan.mixes_histories() {
             Some("a replica would get data of a time that you have given up for another")
         } else if self.successor.is_some() {
             Some("the cluster that has replaced this one has newer backups")

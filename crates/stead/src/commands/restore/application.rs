@@ -283,8 +283,7 @@ impl<'a> Work<'a> {
         } else if self.outdated.iter().any(Outdated::forgets_leader) {
             Some("the restore point does not say which member led")
         } else {
-            // Whoever names a backup has chosen.
-            catalog.risk(&self.assembly.plan).filter(|_| catalog.query.backup.is_none())
+            catalog.risk(&self.assembly.plan)
         }
     }
 

@@ -6,6 +6,7 @@ use stead_api::Key;
 use stead_client::Client;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::identity::{Record, State};
+use stead_planner::claims::name_of;
 use stead_planner::history::{History, RESTORED};
 use stead_planner::target::Target;
 use stead_transfer::saved::volume_key;
@@ -70,7 +71,7 @@ pub fn inherited_history(client: Client, claim: &Key, chosen: &Data) -> Result<H
 fn last_backup_of(client: Client, claim: &Key, data: &Data, after: Option<Timestamp>) -> Result<Option<Timestamp>> {
     let workspace = workspace_with_server(client.data_dir)?;
     let query = Query {
-        target: Target::new("pvc", &claim.namespace, &claim.name),
+        target: Target::claim(&name_of(claim)),
         data_dir: client.data_dir.into(),
         own: Some(identity::of_running(client.data_dir)?),
         scratch: workspace.directory().join(stead_backup_restic::RECORD),

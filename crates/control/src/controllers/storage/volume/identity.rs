@@ -33,7 +33,7 @@ use crate::controllers::cluster::garbage::pods::is_out_of_service;
 use crate::facts::matching::claim_uid;
 use crate::facts::names::{CLAIM, LEASE, NAMESPACE, NODE, NODE_LEASES, VOLUME, VOLUME_MOVE};
 use crate::facts::state::is_node_ready;
-use crate::facts::volume::claim_of;
+use crate::facts::volume::{claim_of, volume_name};
 use crate::index::links::Link;
 use crate::plan::lookup::claim_of_volume;
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
@@ -399,7 +399,7 @@ fn replaced_claim(view: &View, volume: &Object) -> Option<String> {
     // Without a record, there is no identity to mark.
     let uid = claim_uid(volume).filter(|_| is_released && volume.meta.annotation(RECORD).is_some())?;
     let successor = view.at(&claim_of(volume)?).filter(|claim| claim.meta.uid != uid)?;
-    successor.value()["spec"]["volumeName"].is_string().then_some(uid)
+    volume_name(successor).map(|_| uid)
 }
 
 /// Moves the note of an adoption from the volume to its claim, and corrects the notes that the volume disproves.
