@@ -1,6 +1,6 @@
 //! What an adoption adds to the history of a claim, which tells the backups of the chosen data from all others.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use jiff::Timestamp;
 use stead_api::Key;
 use stead_client::Client;
@@ -85,6 +85,7 @@ fn last_backup_of(client: Client, claim: &Key, data: &Data, after: Option<Timest
             return Ok(Some(entry.point.time));
         }
     }
+    ensure!(catalog.troubles.is_empty(), "{}", catalog.troubles.join("; "));
     Ok(None)
 }
 
