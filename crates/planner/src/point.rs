@@ -172,8 +172,8 @@ impl Point {
     }
 
     /// `None` unless the VolumeSnapshot is ready. Those of a SetBackup count through it, and those of one group or of
-    /// one undo have the same name.
-    pub fn of_snapshot(snapshot: &Value) -> Option<Point> {
+    /// one undo have the same name. `content` finds a VolumeSnapshotContent by its name.
+    pub fn of_snapshot(snapshot: &Value, content: impl Fn(&str) -> Option<Value>) -> Option<Point> {
         let meta = &snapshot["metadata"];
         let owner = controller(snapshot).cloned().unwrap_or_default();
         let group = if owner["kind"] == "VolumeGroupSnapshot" { owner["name"].as_str() } else { None };
@@ -189,7 +189,7 @@ impl Point {
             name: name.into(),
             id: name.into(),
             form: if undo.is_some() { Form::Undo } else { Form::Snapshot },
-            time: snapshot["status"]["creationTime"].as_str()?.parse().ok()?,
+            time: time_of_snapshot(snapshot, content)?,
             place: Place::Namespace,
             scope: Target::claim(&claim),
             held: [(claim, Extent::Whole)].into(),
@@ -241,6 +241,16 @@ impl Point {
     }
 }
 
+/// The VolumeSnapshot has whole seconds, which cannot order it against a backup or a restore of the same second. Its
+/// content has nanoseconds.
+fn time_of_snapshot(snapshot: &Value, content: impl Fn(&str) -> Option<Value>) -> Option<Timestamp> {
+    let rounded: Timestamp = snapshot["status"]["creationTime"].as_str()?.parse().ok()?;
+    let content = snapshot["status"]["boundVolumeSnapshotContentName"].as_str().and_then(content).unwrap_or_default();
+    let nanoseconds = content["status"]["creationTime"].as_i64();
+    let exact = nanoseconds.and_then(|count| Timestamp::from_nanosecond(count.into()).ok());
+    Some(exact.filter(|exact| exact.as_second() == rounded.as_second()).unwrap_or(rounded))
+}
+
 impl fmt::Display for Point {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.form {
@@ -248,5 +258,30 @@ impl fmt::Display for Point {
             Form::Backup => write!(f, "backup {}", self.name),
             Form::Snapshot | Form::Undo => write!(f, "snapshot {}", self.name),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use stead_json::json;
+
+    use super::*;
+    use crate::history::{History, Restore};
+
+    #[test]
+    fn an_undo_keeps_the_backups_of_its_own_second() {
+        let at = |millisecond: i64| Timestamp::from_millisecond(millisecond).unwrap();
+        let snapshot = json!({"metadata": {"namespace": "shop", "name": "undo"},
+            "spec": {"source": {"persistentVolumeClaimName": "data"}},
+            "status": {"readyToUse": true, "creationTime": at(5000), "boundVolumeSnapshotContentName": "c"}});
+        let content = |name: &str| (name == "c").then(|| json!({"status": {"creationTime": 5_600_000_000_i64}}));
+        let undo = Point::of_snapshot(&snapshot, content).unwrap();
+        let history = History::default().with(Restore { to: at(1000), at: at(5700), left: None }).with(Restore {
+            to: undo.time,
+            at: at(9000),
+            left: None,
+        });
+        assert!(!history.gives_up(at(5300)) && history.gives_up(at(5800)));
+        assert_eq!(Point::of_snapshot(&snapshot, |_| None).unwrap().time, at(5000));
     }
 }

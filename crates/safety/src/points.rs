@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use stead_api::Object;
 use stead_control::facts::volume::volume_name;
-use stead_control::names::{CLAIM, REPOSITORY, SET_BACKUP, SNAPSHOT, VOLUME};
+use stead_control::names::{CLAIM, REPOSITORY, SET_BACKUP, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME};
 use stead_kinds::persistentvolume::directory::LAST_BACKUP;
 use stead_kinds::persistentvolume::exclusions::Exclusions;
 use stead_kinds::stead::repository::BackupRepository;
@@ -29,7 +29,8 @@ pub fn in_namespace(
         let drill = BackupStatus::of(owner).drill;
         points.iter_mut().for_each(|point| point.add_failure_in(namespace, &drill));
     }
-    for snapshot in objects.list(SNAPSHOT, namespace).filter_map(|one| Point::of_snapshot(&one.value())) {
+    let content = |name: &str| objects.find(SNAPSHOT_CONTENT, "", name).map(|content| content.value());
+    for snapshot in objects.list(SNAPSHOT, namespace).filter_map(|one| Point::of_snapshot(&one.value(), content)) {
         match points.iter_mut().find(|known| known.form != Form::Backup && known.id == snapshot.id) {
             Some(group) => group.held.extend(snapshot.held),
             None => points.push(snapshot),

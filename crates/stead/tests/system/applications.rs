@@ -170,6 +170,13 @@ fn a_set_goes_back_in_time_and_forth_again() {
     let undo = said.lines().find_map(|line| line.strip_prefix("To undo this:")).unwrap();
     cluster.sh(&format!("{undo} --yes")).ok();
     has(cluster, "db-0", "evening");
+    // The undo's time has to order it against a backup of the same second.
+    let kept = cluster.value("volumesnapshots -n shop -l stead.local/undo", "{..boundVolumeSnapshotContentName}");
+    let times = cluster.value(&format!("volumesnapshotcontents {kept}"), "{..status.creationTime}");
+    let first = times.split_whitespace().map(|time| time.parse().unwrap()).min().unwrap();
+    cluster
+        .kubectl("-n shop get pvc -o json")
+        .says(&format!("{} at ", jiff::Timestamp::from_nanosecond(first).unwrap()));
 
     cluster.kubectl("-n shop create quota none --hard count/volumesnapshots.snapshot.storage.k8s.io=0").ok();
     assert!(cluster.sh(&restore).fails().contains("no file was replaced"));
@@ -189,7 +196,6 @@ fn a_set_goes_back_in_time_and_forth_again() {
     let said = cluster.stead("restore sts/db -n shop --yes").says("EMPTY claim shop/data-db-1");
     cluster.eventually("kubectl -n shop exec db-1 -- test ! -e /data/rows");
     cluster.sh(&format!("{} --yes", said.lines().find_map(|line| line.strip_prefix("To undo this:")).unwrap())).ok();
-    has(cluster, "db-1", "night");
     has(cluster, "db-1", "night");
 }
 

@@ -134,7 +134,8 @@ impl Catalog {
     }
 
     fn add_snapshot(&self, objects: &Objects, key: &Key, entries: &mut Vec<Entry>) {
-        let Some(mut point) = Point::of_snapshot(&objects[key]) else { return };
+        let content = |name: &str| objects.get(&Key::new(SNAPSHOT_CONTENT, "", name)).cloned();
+        let Some(mut point) = Point::of_snapshot(&objects[key], content) else { return };
         let claim = format!("{}/{}", key.namespace, point.scope.name);
         let mut saved = Saved { objects: Objects::new(), manifest: Manifest::new(true, Vec::new()) };
         let size = objects[key]["status"]["restoreSize"].as_str().unwrap_or("1Gi").to_owned();
