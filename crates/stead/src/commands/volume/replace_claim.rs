@@ -118,6 +118,10 @@ impl Occupant {
             }
         }
         client.delete_object(&self.key)?;
+        // They would fail each backup of the cluster. They go with the claim, and their data stays as an orphan.
+        for volume in &unusable {
+            client.delete_object(volume)?;
+        }
         for pod in pods_of(client, &self.key)?.iter().filter(|pod| pod.has_controller) {
             client.delete_object(&pod.key)?;
         }
@@ -125,10 +129,6 @@ impl Occupant {
         while client.object(&self.key)?.is_some_and(|claim| claim["metadata"]["uid"] == meta["uid"]) {
             ensure!(begin.elapsed() < STOP_TIMEOUT, "the pods of the claim have not stopped; run this again");
             std::thread::sleep(POLL_EVERY);
-        }
-        // They would fail each backup of the cluster. Their data, if there is any, stays as an orphan.
-        for volume in &unusable {
-            client.delete_object(volume)?;
         }
         Ok(())
     }
