@@ -6,6 +6,7 @@
 
 pub mod inventory;
 pub mod reset;
+pub mod restore_notes;
 pub mod schedules;
 pub mod staging;
 pub mod static_volumes;

@@ -2,16 +2,19 @@
 //!
 //! The claim has them in an annotation. So that they outlive it, each place with backups gets them as [`Note`]s.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use stead_json::Value;
+use stead_kinds::names::CLAIM;
 use stead_kinds::persistentvolume::identity::Record;
 use stead_kinds::stead::set_backup::BackupStatus;
+use stead_store::Snapshot;
 
-use crate::claims::Claims;
+use crate::claims::{Claims, name_of};
 use crate::clusters::Identity;
 use crate::listing::Backup;
 
@@ -19,6 +22,9 @@ use crate::listing::Backup;
 pub const RESTORED: &str = "stead.local/restored-data";
 /// An annotation has the latest ones.
 const RESTORES_MAX: usize = 32;
+/// A directory keeps so many notes that no claim has any more, for each namespace. Tenants can write histories.
+const EARLIER_NOTES_MAX: usize = 1024;
+const TOKEN_BYTES_MAX: usize = 128;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Restore {
@@ -33,7 +39,9 @@ impl Restore {
     fn parse(text: &str) -> Option<Restore> {
         let (to, rest) = text.split_once(" at ")?;
         let mut rest = rest.split(" leaving ");
-        Some(Restore { to: to.parse().ok()?, at: rest.next()?.parse().ok()?, left: rest.next().map(str::to_owned) })
+        let at = rest.next()?.parse().ok()?;
+        let left = rest.next().filter(|token| token.len() <= TOKEN_BYTES_MAX).map(str::to_owned);
+        Some(Restore { to: to.parse().ok()?, at, left })
     }
 }
 
@@ -63,13 +71,18 @@ impl History {
     /// return to a retained volume. Places with backups only add notes, so the note is repeated without its token.
     ///
     /// The record has to be as new as the history, and no adoption may be under way.
-    pub fn corrected_by(mut self, record: &Record) -> History {
-        if record.identity.is_open() && record.given_up.is_empty() {
-            let wrong = self.0.iter().filter(|restore| restore.left.as_ref() == Some(&record.identity.token));
-            let corrections = Vec::from_iter(wrong.map(|restore| Restore { left: None, ..restore.clone() }));
-            self.0.extend(corrections);
+    pub fn corrected_by(self, record: &Record) -> History {
+        if !record.identity.is_open() || !record.given_up.is_empty() {
+            return self;
         }
-        self
+        let corrections = self.corrections_for(&record.identity.token);
+        self.with_all(corrections)
+    }
+
+    /// The notes which say that the claim has not left the copy with this token after all.
+    pub fn corrections_for(&self, token: &str) -> History {
+        let wrong = self.0.iter().filter(|restore| restore.left.as_deref() == Some(token));
+        History(wrong.map(|restore| Restore { left: None, ..restore.clone() }).collect())
     }
 
     /// The restores that have left a copy, the last one first.
@@ -154,9 +167,39 @@ pub type Notes = BTreeSet<Note>;
 
 impl Note {
     pub fn concerns(&self, backup: &Backup) -> bool {
-        let may_have_claim = backup.namespace.is_empty() || self.claim.split('/').next() == Some(&backup.namespace);
+        let may_have_claim = backup.namespace.is_empty() || self.namespace() == backup.namespace;
         may_have_claim && backup.time < self.restore.at
     }
+
+    fn namespace(&self) -> &str {
+        self.claim.split('/').next().unwrap_or_default()
+    }
+}
+
+/// The histories of all claims, as notes of the cluster with this id.
+pub fn notes_in(objects: &Snapshot, cluster: &str) -> Notes {
+    let mut notes = Notes::new();
+    for claim in objects.list(CLAIM, "") {
+        let Some(history) = claim.meta.annotation(RESTORED).map(History::parse) else { continue };
+        notes.extend(history.notes(cluster, &name_of(&claim.key)));
+    }
+    notes
+}
+
+/// Today's notes, with the latest of those that a directory had.
+pub fn with_earlier(current: &Notes, earlier: &Notes) -> Notes {
+    let mut earlier = Vec::from_iter(earlier.difference(current));
+    earlier.sort_by_key(|note| Reverse(note.restore.at));
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut notes = current.clone();
+    for note in earlier {
+        let count = counts.entry(note.namespace()).or_default();
+        *count += 1;
+        if *count <= EARLIER_NOTES_MAX {
+            notes.insert(note.clone());
+        }
+    }
+    notes
 }
 
 /// By claim: what a cluster and its ancestors have noted.
@@ -257,6 +300,18 @@ mod tests {
         {
             assert_eq!(all.of_claim("shop/data", &claim(saved), Some(&record)).left(), ["t5"]);
         }
+    }
+
+    #[test]
+    fn a_tenant_that_writes_many_notes_displaces_only_its_own_earlier_ones() {
+        let note = |claim: &str, when| Note { cluster: "c".into(), claim: claim.into(), restore: restore(1, when) };
+        let current = Notes::from([note("tenant/kept", 2)]);
+        let mut earlier = Notes::from_iter((10..5000).map(|when| note("tenant/data", when)));
+        earlier.insert(note("shop/data", 3));
+        let kept = with_earlier(&current, &earlier);
+        assert_eq!(kept.len(), EARLIER_NOTES_MAX + 2);
+        assert!(kept.is_superset(&[note("tenant/kept", 2), note("tenant/data", 4999), note("shop/data", 3)].into()));
+        assert!(History::parse(&format!("{} at {} leaving {}", at(1), at(2), "t".repeat(1000))).left().is_empty());
     }
 
     #[test]

@@ -259,6 +259,7 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
     task::spawn_on(runtime.handle(), crate::sandboxes::sweep(dir.clone()));
     task::spawn_on(runtime.handle(), listen::admin(Arc::clone(&server), admin_socket));
     task::spawn_on(runtime.handle(), recovery::rivals::watch(Arc::clone(&server), dir.clone(), timeline));
+    task::spawn_on(runtime.handle(), recovery::restore_notes::keep(Arc::clone(&server), dir.clone()));
     recovery::given_up::save_in_background(&server, &config, dir);
     let _ = watched.set(Arc::downgrade(&server));
     tracing::info!("the API server listens on {url}");

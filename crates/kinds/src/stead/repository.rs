@@ -153,6 +153,8 @@ pub struct RepositoryStatus {
     /// When the repository was last opened.
     #[serde(deserialize_with = "or_default")]
     pub last_open_time: Option<Timestamp>,
+    /// A digest of the restores that the claims had recorded then. When it changes, the repository is opened again.
+    pub restores_digest: Option<String>,
     /// When the schedule was last due.
     #[serde(deserialize_with = "or_default")]
     pub last_schedule_time: Option<Timestamp>,

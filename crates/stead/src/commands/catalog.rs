@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow, ensure};
 use jiff::Timestamp;
+use stead_backup_format::restore_notes::{self, Stored};
 use stead_backup_restic::{Access, Backup, Identity, Kind, Run, Task, keep_one_cluster};
 use stead_cli::flags::Restore;
 use stead_planner::claims::{Claims, part_of};
@@ -25,6 +26,7 @@ use super::backup::repository::{self, during};
 
 /// The records of one application, or of the cluster, that are read for one plan.
 const RECORDS_MAX: usize = 100;
+pub const RISK_OF_UNREADABLE: &str = "a place that cannot be read may have a newer backup";
 
 #[derive(Clone, Default)]
 pub struct Query {
@@ -82,6 +84,8 @@ pub struct Catalog {
     retained: BTreeMap<String, String>,
     /// The restores that the places have noted.
     notes: Notes,
+    /// A file of such notes that is damaged.
+    damaged_notes: Option<PathBuf>,
     machines: Vec<Machines>,
 }
 
@@ -114,7 +118,15 @@ impl Catalog {
         );
         self.add(entry::archives_at(path)?);
         if path.is_dir() {
-            self.notes.extend(notes::in_directory(path)?);
+            self.add_notes_in(path)?;
+        }
+        Ok(())
+    }
+
+    fn add_notes_in(&mut self, directory: &Path) -> Result<()> {
+        match restore_notes::read(directory)? {
+            Stored::Notes(notes) => self.notes.extend(notes),
+            Stored::Damaged(file) => self.damaged_notes = Some(file),
         }
         Ok(())
     }

@@ -33,6 +33,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use stead_backup_format::archive::{ALL_NAMESPACES, Archive, Contents, name_of};
 use stead_backup_format::manifest;
 use stead_backup_format::manifest::Manifest;
+use stead_backup_format::restore_notes::{self, Stored};
 use stead_backup_format::staging::KEYS;
 use stead_backup_format::static_volumes::StaticVolumes;
 use stead_backup_restic::{Member, RECORD};
@@ -421,7 +422,15 @@ fn replace_objects(asked: &Restore, guard: Guard) -> Result<()> {
         "the backup is of another cluster, whose objects do not name these volumes"
     );
     guard(&record)?;
-    let histories = histories.with_own(&notes::in_directory(data_dir)?);
+    match restore_notes::read(data_dir)? {
+        Stored::Notes(notes) => histories = histories.with_own(&notes),
+        // Its user has agreed to a plan that names the damage.
+        Stored::Damaged(_) if asked.is_for_recovery => {}
+        Stored::Damaged(file) => bail!(
+            "{}; nothing was changed. To go on all the same, remove that file and run this again",
+            notes::warning_of_damage(&file)
+        ),
+    }
     let changes = Changes { histories, predecessor, takes_over: asked.is_for_recovery, ..Changes::default() };
     objects::adapt(&record.join(exported::FILE), &changes)?;
     files::rename(&record.join(exported::FILE), &data_dir.join(exported::FILE))?;

@@ -27,8 +27,6 @@ struct Run<'a> {
     lines: String,
     /// The lines of the copy on the other node.
     rival: Option<String>,
-    /// Whether a killed adoption has taken effect. Only the claim has its note then.
-    is_interrupted: bool,
     backups: Vec<Backup>,
     archives: Vec<String>,
 }
@@ -104,7 +102,7 @@ impl Run<'_> {
         format!("stead volume adopt {} --node {} --data-dir data", self.volume, NODES[node])
     }
 
-    /// The command may be killed. It is repeated only before the objects are lost.
+    /// The command may be killed, and is then not repeated.
     fn change_copy(&mut self) {
         let other = 1 - self.home;
         if self.dice.below(2) == 0 {
@@ -117,7 +115,6 @@ impl Run<'_> {
             if self.cluster.value(&format!("pv {}", self.volume), "{..values[0]}").trim() != NODES[other] {
                 return;
             }
-            self.is_interrupted = true;
         }
         self.home = other;
         std::mem::swap(&mut self.lines, self.rival.as_mut().unwrap());
@@ -126,9 +123,6 @@ impl Run<'_> {
     fn restore_objects(&mut self) {
         let archive = self.dice.pick(&self.archives).unwrap();
         println!("  of {archive}");
-        if std::mem::take(&mut self.is_interrupted) {
-            self.cluster.sh(&self.adopt(self.home)).ok();
-        }
         self.cluster.stead("down").ok();
         self.cluster.stead(&format!("restore {archive} --keep-volumes")).ok();
         self.cluster.start("").ok();
@@ -165,7 +159,6 @@ fn a_restore_takes_the_history_that_was_chosen() {
         home: NODES.iter().position(|one| *one == node).unwrap(),
         lines: String::new(),
         rival: None,
-        is_interrupted: false,
         backups: Vec::new(),
         archives: Vec::new(),
     };

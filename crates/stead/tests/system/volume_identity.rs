@@ -146,6 +146,8 @@ fn the_copy_that_a_claim_has_kept_or_got_back_is_not_given_up() {
     goes_on_with("before.tar");
 
     // Earlier releases kept the token in such a recovery, and yet noted it as left.
+    cluster.sh("RESTIC_PASSWORD=x stead repository add disk local:$PWD/restic --data-dir data").ok();
+    cluster.stead("backup kept.tar").ok();
     let now = jiff::Timestamp::now();
     cluster
         .kubectl(&format!(
@@ -156,8 +158,44 @@ fn the_copy_that_a_claim_has_kept_or_got_back_is_not_given_up() {
     cluster.stead("backup after.tar").ok();
     goes_on_with("after.tar");
 
-    cluster.sh("echo damage > data/.stead-restores.json").ok();
-    goes_on_with("before.tar");
+    // This server has taken that note back, also for objects from before it.
+    goes_on_with("kept.tar");
+}
+
+#[test]
+fn objects_are_not_restored_unasked_if_the_record_of_choices_is_damaged() {
+    let cluster = &with_database("damaged-notes");
+    cluster.sh("mkdir archives && stead backup --volumes --to archives --data-dir data").ok();
+    cluster.sh("stead down --data-dir data && echo damage > data/.stead-restores.json").ok();
+    let refused = cluster.sh("stead restore archives/*.tar.gz --keep-volumes --data-dir data").fails();
+    assert!(refused.contains(".stead-restores.json is damaged") && refused.contains("remove that file"), "{refused}");
+
+    cluster.sh("rm -r data/store").ok();
+    let stopped = cluster.stead("recover --yes");
+    assert!(stopped.code != 0 && stopped.out.contains("record of earlier restores is damaged"), "{stopped}");
+    cluster.sh(stopped.out.lines().last().unwrap()).ok();
+    runs_with(cluster, "node-0", "monday");
+
+    let stopped = cluster.stead("restore sts/db --yes");
+    assert!(stopped.code != 0 && stopped.out.contains(".stead-restores.json is damaged"), "{stopped}");
+    cluster.sh(stopped.out.lines().last().unwrap()).ok();
+    cluster.stead("restore sts/db --yes").ok();
+}
+
+#[test]
+fn the_server_spreads_a_choice_whose_command_was_killed() {
+    let cluster = &with_database("spread");
+    cluster.sh("RESTIC_PASSWORD=x stead repository add disk local:$PWD/restic --data-dir data").ok();
+    cluster.stead("backup sts/db --to disk").ok();
+    let chosen = jiff::Timestamp::now();
+    cluster.stead("backup sts/db --to disk").ok();
+    // This is all that such a command leaves.
+    let note = format!("{chosen} at {}", jiff::Timestamp::now());
+    cluster.kubectl(&format!("annotate pvc data-db-0 'stead.local/restored-data={note}'")).ok();
+    cluster.eventually(&format!("grep {chosen} data/.stead-restores.json"));
+    cluster.eventually("kubectl get backuprepository disk -o json | grep restoresDigest");
+    cluster.sh("kubectl delete sts db && kubectl delete pvc --all && rm data/.stead-restores.json").ok();
+    cluster.stead("restore sts/db --dry-run").says("which has data that a restore has since replaced");
 }
 
 #[test]

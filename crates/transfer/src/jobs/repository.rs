@@ -5,19 +5,18 @@ use std::collections::BTreeMap;
 use stead_api::Key;
 use stead_control::facts::backup::SCHEDULE;
 use stead_control::facts::{cluster, whole_seconds};
-use stead_control::names::{CLAIM, NODE, SET_BACKUP};
-use stead_control::repository::{Operation, next_due};
+use stead_control::names::{NODE, SET_BACKUP};
+use stead_control::repository::{Operation, is_suspended, next_due, restores_digest};
 use stead_kinds::machine::has_joined;
 use stead_kinds::patch;
 use stead_kinds::stead::Patch;
 use stead_kinds::stead::repository::{BackupRepository, RepositoryStatus};
 use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
-use stead_planner::claims::name_of;
-use stead_planner::history::{History, Notes, RESTORED};
+use stead_planner::history::notes_in;
 use stead_planner::machines::Machines;
 use stead_store::Snapshot;
 
-use super::opening::{Opened, access_to, cluster_identity, open, opened};
+use super::opening::{Opened, access_to, open, opened};
 use super::{cluster_backup, expiry};
 use crate::Result;
 use crate::context::Context;
@@ -71,8 +70,7 @@ async fn open_and_report(subject: &Subject<'_>, known: &RepositoryStatus) -> Res
     let access = opened.access.clone();
     let machines = machines_to_note(subject, &opened);
     update_set_backups(subject, &before, opened.clone())?;
-    // The next opening tries again, and a backup that is due must not wait for that.
-    let _ = subject.while_wanted(|_| true, note_restores(subject, &before, &access)).await;
+    note_restores(subject, &before, &access).await?;
     if let Some(machines) = machines {
         let _ = subject.while_wanted(|_| true, context.in_repository(&access, Task::NoteMachines(machines))).await;
     }
@@ -162,13 +160,22 @@ fn correct_last_success(subject: &Subject<'_>, known: &RepositoryStatus, opened:
 
 /// A command notes its restores itself, unless it is killed or the repository is out of reach.
 async fn note_restores(subject: &Subject<'_>, objects: &Snapshot, access: &Access) -> Result<()> {
-    let mut notes = Notes::new();
-    for claim in objects.list(CLAIM, "") {
-        let Some(history) = claim.meta.annotation(RESTORED).map(History::parse) else { continue };
-        notes.extend(history.notes(&cluster_identity(subject.context).await?.id, &name_of(&claim.key)));
+    if is_suspended(objects, &subject.object) {
+        return Ok(());
     }
-    if !notes.is_empty() && !stead_control::repository::is_suspended(objects, &subject.object) {
-        subject.context.in_repository(access, Task::NoteRestores(notes)).await?;
+    let note = async {
+        let Some(namespace) = objects.get(&cluster::key()) else { return Ok(()) };
+        let notes = notes_in(objects, &identity::of(&namespace.value()).id);
+        if !notes.is_empty() {
+            subject.context.in_repository(access, Task::NoteRestores(notes)).await?;
+        }
+        Ok(())
+    };
+    // The hourly opening tries again, and a backup that is due must not wait for that.
+    let _ = subject.while_wanted(|_| true, note).await;
+    let restores_digest = restores_digest(objects);
+    if restores_digest != RepositoryStatus::of(&subject.object).restores_digest {
+        subject.write_status(patch!(RepositoryStatus { restores_digest }).into()).await?;
     }
     Ok(())
 }

@@ -27,8 +27,8 @@ use stead_planner::selection::{Objects, controller, uses_claim};
 use stead_planner::target::Target;
 use stead_transfer::saved::{Saved, is_whole, node_of, overlay, volume_key};
 
-use super::Catalog;
 use super::entry::{Entry, Holder};
+use super::{Catalog, notes};
 use crate::commands::restore::addresses;
 use crate::complain;
 
@@ -102,6 +102,8 @@ impl Catalog {
             Some("a replica would get data of a time that you have given up for another")
         } else if self.successor.is_some() {
             Some("the cluster that has replaced this one has newer backups")
+        } else if self.damaged_notes.is_some() {
+            Some(notes::RISK_OF_DAMAGE)
         } else {
             None
         }
@@ -111,6 +113,7 @@ impl Catalog {
     pub fn remarks(&self, plan: &Plan) -> Vec<String> {
         let mut remarks = Vec::from_iter(plan.passed_over.iter().map(ToString::to_string));
         remarks.extend(plan.splits.iter().map(ToString::to_string));
+        remarks.extend(self.damaged_notes.as_deref().map(notes::warning_of_damage));
         if let Some(Backup { cluster, time, .. }) = &self.successor {
             let cluster = cluster.label();
             remarks.push(format!(

@@ -79,9 +79,9 @@ fn retained_tokens(client: Client) -> Result<BTreeMap<String, String>> {
 impl Catalog {
     /// Adds the findings of checks, and the results of drills that have not reached their repository yet.
     pub fn add_findings(&mut self, client: Client) -> Result<()> {
+        self.add_notes_in(client.data_dir)?;
         let namespace = &self.query.target.namespace;
         self.live = claims_in(&read(client, namespace, &KINDS)?);
-        self.notes.extend(super::notes::in_directory(client.data_dir)?);
         self.retained = retained_tokens(client)?;
         let backups = read(client, namespace, &[SET_BACKUP])?;
         add_failed_drills(&backups, &mut self.entries);

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use jiff::Timestamp;
 use stead_api::Key;
+use stead_backup_format::restore_notes;
 use stead_backup_restic::{Access, Run, Task};
 use stead_client::Client;
 use stead_control::names::CLAIM;
@@ -18,23 +19,11 @@ use crate::commands::backup::identity;
 use crate::commands::backup::repository::{self, during};
 use crate::complain;
 
-/// In a directory of archives, and for the backups on the cluster's own disks in the data directory.
-const FILE: &str = ".stead-restores.json";
+pub const RISK_OF_DAMAGE: &str = "the record of earlier restores is damaged";
 
-pub fn in_directory(directory: &Path) -> Result<Notes> {
-    let file = directory.join(FILE);
-    if !file.try_exists()? {
-        return Ok(Notes::new());
-    }
-    let bytes = std::fs::read(&file).with_context(|| format!("read {}", file.display()))?;
-    // The crash that calls for a restore may have damaged the file. The next note replaces it.
-    Ok(serde_json::from_slice(&bytes).unwrap_or_else(|error| {
-        complain!(
-            "stead: {} is damaged ({error}), so data that you gave up in an earlier restore may count as current",
-            file.display()
-        );
-        Notes::new()
-    }))
+/// What a damaged file of notes means for its user.
+pub fn warning_of_damage(file: &Path) -> String {
+    format!("{} is damaged, so data that you gave up in an earlier restore may count as current", file.display())
 }
 
 pub fn in_repository(access: &Access) -> Result<Notes> {
@@ -67,7 +56,7 @@ pub fn spread(client: Client, credentials: Option<&Path>) -> Result<()> {
     if notes.is_empty() {
         return Ok(());
     }
-    report("this machine", add_to_directory(client.data_dir, &notes));
+    report("this machine", restore_notes::add_to_data_dir(client.data_dir, &notes));
     add_elsewhere(client.data_dir, credentials, &notes)
 }
 
@@ -106,12 +95,8 @@ fn add_elsewhere(data_dir: &Path, credentials: Option<&Path>, notes: &Notes) -> 
         if Access::is_url(&place) {
             report(&place, repository::open(data_dir, &place, credentials, false).and_then(|opened| tell(&opened.0)));
         } else {
-            report(&place, add_to_directory(Path::new(&place), notes));
+            report(&place, restore_notes::add(Path::new(&place), notes));
         }
     }
     Ok(())
-}
-
-fn add_to_directory(directory: &Path, notes: &Notes) -> Result<()> {
-    stead_io::files::write_private(&directory.join(FILE), &serde_json::to_vec(&(notes | &in_directory(directory)?))?)
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::Result;
+use stead_backup_format::restore_notes::{self, Stored};
 use stead_backup_restic::RECORD;
 use stead_cli::flags::Recover;
 use stead_client::Client;
@@ -23,8 +24,8 @@ use stead_serve::recovery::survey::{self, Survey};
 
 use super::objects::{Objects, find_copies};
 use super::{backups, site};
-use crate::commands::catalog::Catalog;
 use crate::commands::catalog::entry::Entry;
+use crate::commands::catalog::{Catalog, notes};
 use crate::commands::lifecycle::data_disk;
 use crate::commands::volume::dismiss::is_undecided;
 use crate::terminal::progress;
@@ -75,6 +76,12 @@ impl Look {
         if matches!(found.here, Here::NoObjects(_)) && !found.is_ha {
             catalog.read_records()?;
             found.remarks.extend(catalog.assemble().remark_on_unknown_nodes());
+        }
+        if matches!(found.here, Here::NoObjects(_))
+            && let Stored::Damaged(file) = restore_notes::read(dir)?
+        {
+            found.remarks.push(notes::warning_of_damage(&file));
+            found.risk = Some(notes::RISK_OF_DAMAGE);
         }
         let volumes = objects.snapshot.list(VOLUME, "");
         for command in BTreeSet::from_iter(volumes.filter_map(|volume| volume.meta.annotation(RESTORE_COMMAND))) {

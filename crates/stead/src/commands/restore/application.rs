@@ -27,7 +27,7 @@ use super::part::Part;
 use super::{MANAGER, addresses, apart, arguments, creation, read_only};
 use crate::commands::catalog::assembly::Assembly;
 use crate::commands::catalog::entry::{Entry, Holder};
-use crate::commands::catalog::{Catalog, Query, notes};
+use crate::commands::catalog::{Catalog, Query, RISK_OF_UNREADABLE, notes};
 use crate::commands::{backups, missing};
 use crate::tell;
 use crate::terminal::confirm::{self, Consent};
@@ -279,7 +279,7 @@ impl<'a> Work<'a> {
     fn risk(&self) -> Option<&'static str> {
         let catalog = self.assembly.catalog;
         if !catalog.troubles.is_empty() && catalog.query.backup.is_none() {
-            Some("a place that cannot be read may have a newer backup")
+            Some(RISK_OF_UNREADABLE)
         } else if self.outdated.iter().any(Outdated::forgets_leader) {
             Some("the restore point does not say which member led")
         } else {

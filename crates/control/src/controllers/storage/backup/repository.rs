@@ -7,17 +7,18 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use k8s_openapi::api::core::v1::Node;
 use stead_api::time::unless_future;
-use stead_api::{Key, Object};
+use stead_api::{Key, Object, fnv1a};
 use stead_kinds::cronjob::schedule::Schedule;
 use stead_kinds::machine::has_joined;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::repository::{BackupRepository, Mode, RepositorySpec, RepositoryStatus};
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus};
 use stead_kinds::stead::set_restore::RestoreSpec;
+use stead_planner::history::RESTORED;
 use stead_store::{Event, Snapshot};
 
 use super::duties;
-use crate::facts::names::{NAMESPACE, NODE, REPOSITORY, SET_BACKUP};
+use crate::facts::names::{CLAIM, NAMESPACE, NODE, REPOSITORY, SET_BACKUP};
 use crate::facts::{self, cluster};
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
 
@@ -38,6 +39,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: REPOSITORY, keys: |_, event| vec![event.key().clone()] },
         Watch { kind: NAMESPACE, keys: |view, event| cluster::woken_by_take_over(view.snapshot, event, REPOSITORY) },
         Watch { kind: NODE, keys: woken_by_node },
+        Watch { kind: CLAIM, keys: woken_by_claim },
     ],
     group_watches: &[],
     reconcile,
@@ -74,6 +76,10 @@ pub fn next_due(snapshot: &Snapshot, repository: &Object, state: &BackupReposito
     // An opening notes the machines in the repository.
     for arrival in snapshot.list(NODE, "").filter_map(|node| arrival_of(node)).filter(|arrival| *arrival >= last_open) {
         due.at = due.at.min(facts::after(arrival, 1));
+    }
+    // It also notes the restores of claims. The pause limits how often a tenant can cause that.
+    if spec.access != Mode::ReadOnly && status.restores_digest != restores_digest(snapshot) {
+        due.at = due.at.min(facts::after(last_open, OPEN_AGAIN_SECONDS));
     }
     let next = |schedule: &str, last: Timestamp| Schedule::parse(schedule).ok()?.next(last, &TimeZone::UTC);
     if let Some(backups) = &spec.cluster_backups
@@ -116,6 +122,26 @@ fn arrival_of(node: &Object) -> Option<Timestamp> {
 
 fn woken_by_node(view: &View, event: &Event) -> Vec<Key> {
     if !event.deleted && event.old.as_deref().and_then(arrival_of) == arrival_of(&event.object) {
+        return Vec::new();
+    }
+    view.list(REPOSITORY, "").map(|repository| repository.key.clone()).collect()
+}
+
+/// It changes with the history of any claim, and is `None` if no claim has one.
+pub fn restores_digest(snapshot: &Snapshot) -> Option<String> {
+    let mut text = String::new();
+    for claim in snapshot.list(CLAIM, "") {
+        if let Some(history) = claim.meta.annotation(RESTORED) {
+            text.extend([&claim.meta.uid, history]);
+        }
+    }
+    (!text.is_empty()).then(|| format!("{:016x}", fnv1a(text.as_bytes())))
+}
+
+fn woken_by_claim(view: &View, event: &Event) -> Vec<Key> {
+    let before = event.old.as_deref().and_then(|claim| claim.meta.annotation(RESTORED));
+    let now = event.object.meta.annotation(RESTORED);
+    if before == now && (now.is_none() || !event.deleted) {
         return Vec::new();
     }
     view.list(REPOSITORY, "").map(|repository| repository.key.clone()).collect()
