@@ -160,6 +160,20 @@ fn the_copy_that_a_claim_has_kept_or_got_back_is_not_given_up() {
 
     // This server has taken that note back, also for objects from before it.
     goes_on_with("kept.tar");
+
+    // If none has, Stead asks. The backups since that note stay current.
+    cluster.sh("stead repository take-over --data-dir data && stead backup sts/db --to disk --data-dir data").ok();
+    cluster.stead("down").ok();
+    cluster
+        .sh("jq 'map(select(.restore.left))' data/.stead-restores.json > old && mv old data/.stead-restores.json")
+        .ok();
+    cluster.stead("restore kept.tar --keep-volumes").ok();
+    cluster.start("").ok();
+    cluster.stead(&advice(cluster, "adopt")).ok();
+    runs_with(cluster, "node-0", "monday");
+    let listed = cluster.stead("backups sts/db").says("a restore takes it");
+    assert!(!listed.contains("given up"), "{listed}");
+    goes_on_with("kept.tar");
 }
 
 #[test]

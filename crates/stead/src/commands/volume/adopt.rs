@@ -23,7 +23,7 @@ use stead_kinds::persistentvolume::{SHARED_FROM, disks};
 use stead_node::node_of_directory;
 use stead_planner::history::History;
 
-use super::adoption_note::{attach, deliver, inherited_history, note_of_change};
+use super::adoption_note::{attach, deliver, inherited_history, note_of_choice};
 use super::copies::{self, Data, Kind};
 use super::dismiss;
 use super::replace_claim::{self, Occupant};
@@ -76,7 +76,7 @@ pub(super) fn take_turn(client: Client) -> Result<File> {
 
 /// Gives a claim another copy of its volume.
 fn change_copy(client: Client, claim: &Key, chosen: &Data, volume: &Value, all: &[Data]) -> Result<()> {
-    let note = note_of_change(&History::of(&client.object(claim)?.unwrap_or_default()), chosen, volume, all);
+    let note = note_of_choice(client, claim, chosen, volume, all)?;
     let mut patch = choice(volume, chosen, all);
     attach(&mut patch, &note);
     client.patch_object(&Key::new(VOLUME, "", &chosen.directory), &patch)?;

@@ -27,10 +27,22 @@ fn names_left_copy(volume: &Value) -> bool {
     identity.state != State::Restored && given_up.contains(&identity.token)
 }
 
-/// The note for the history of the volume's claim. It is empty if the claim keeps its data.
+/// The note for the history of a claim that chooses among the copies of its volume.
+pub fn note_of_choice(client: Client, claim: &Key, chosen: &Data, volume: &Value, all: &[Data]) -> Result<History> {
+    let history = History::of(&client.object(claim)?.unwrap_or_default());
+    // Earlier releases have noted a copy as left when they restored it on its own node. A later backup disproves that.
+    if let Some(left_at) = history.last_with(&chosen.token).filter(|_| chosen.kind == Kind::Claim)
+        && last_backup_of(client, claim, chosen, Some(left_at)).is_some()
+    {
+        return Ok(history.corrections_for(&chosen.token));
+    }
+    Ok(note_of_change(&history, chosen, volume, all))
+}
+
+/// It is empty if the claim keeps its data.
 ///
 /// The backups since the claim has left this copy have other data. If nobody knows when that was, all of them may.
-pub fn note_of_change(history: &History, chosen: &Data, volume: &Value, all: &[Data]) -> History {
+fn note_of_change(history: &History, chosen: &Data, volume: &Value, all: &[Data]) -> History {
     // Restored objects can name a copy that the claim has left since. Taking the other one then changes nothing.
     let is_record_outdated =
         passed_over(chosen, all).any(|other| other.kind == Kind::Claim && other.is_given_up) || names_left_copy(volume);
@@ -59,16 +71,20 @@ pub fn inherited_history(client: Client, claim: &Key, chosen: &Data) -> Result<H
         if names_left_copy(&volume) && !chosen.is_given_up {
             return Ok(history);
         }
-        to = last_backup_of(client, claim, chosen, created).unwrap_or_else(|error| {
-            complain!("stead: back up now, because the backups of this data may count as given up: {error:#}");
-            None
-        });
+        to = last_backup_of(client, claim, chosen, created);
     }
     Ok(history.with(notes::change_to(to.or(created), notes::token_of(&volume))))
 }
 
-/// When this data was last backed up, if that was after a time. Only restored objects have a claim that is older.
-fn last_backup_of(client: Client, claim: &Key, data: &Data, after: Option<Timestamp>) -> Result<Option<Timestamp>> {
+/// When this data was last backed up, if that was after a time. Only restored objects do not know of such a backup.
+fn last_backup_of(client: Client, claim: &Key, data: &Data, after: Option<Timestamp>) -> Option<Timestamp> {
+    search_backups(client, claim, data, after).unwrap_or_else(|error| {
+        complain!("stead: back up now, because the backups of this data may count as given up: {error:#}");
+        None
+    })
+}
+
+fn search_backups(client: Client, claim: &Key, data: &Data, after: Option<Timestamp>) -> Result<Option<Timestamp>> {
     let workspace = workspace_with_server(client.data_dir)?;
     let query = Query {
         target: Target::claim(&name_of(claim)),
