@@ -196,6 +196,27 @@ fn a_single_machine_gets_back_its_store_and_a_volume() {
 }
 
 #[test]
+fn no_script_takes_a_backup_unasked_while_newer_data_may_be_out_of_reach() {
+    let rack = Rack::bare("recovery-unseen");
+    let cluster = &rack.cluster;
+    cluster.sh(&rack.up("a", "")).ok();
+    create_set(cluster, 1);
+    cluster.sh("mkdir old && stead backup --volumes --to old --data-dir a").ok();
+    cluster.sh("mkdir new && stead backup --volumes --to new --data-dir a").ok();
+    rack.join("b", &cluster.sh("on a stead token create --print-join-command --data-dir a").ok());
+    rack.power_off("b");
+    cluster.sh("on a stead down --data-dir a && rm -r a/nodes/*/volumes/pvc-* && on a stead up --data-dir a").ok();
+    let stops_because = |lost: &str, why: &str| {
+        let stopped = cluster.sh(&format!("on a stead recover --yes --lost {lost} --data-dir a"));
+        assert!(stopped.code != 0 && stopped.out.contains(why) && !stopped.out.contains("done:"), "{stopped}");
+    };
+    stops_because("none", "node b has not listed its disk");
+    cluster.sh("mv new unmounted").ok();
+    stops_because("b", "a place that cannot be read may have a newer backup");
+    assert!(recover(cluster, "a", "--lost none").contains("done: restore claim default/data-db-0"));
+}
+
+#[test]
 fn the_replacement_of_a_single_server_stops_when_the_original_returns() {
     let rack = Rack::bare("recovery-replaced");
     let cluster = &rack.cluster;

@@ -25,7 +25,7 @@ use stead_serve::recovery::survey::{self, Survey};
 use super::objects::{Objects, find_copies};
 use super::{backups, site};
 use crate::commands::catalog::entry::Entry;
-use crate::commands::catalog::{Catalog, notes};
+use crate::commands::catalog::{Catalog, RISK_OF_UNREADABLE, notes};
 use crate::commands::lifecycle::data_disk;
 use crate::commands::volume::dismiss::is_undecided;
 use crate::terminal::progress;
@@ -53,10 +53,11 @@ impl Look {
         let members = members_of_etcd(dir);
         let (mut found, objects) = progress::during("asking the machines", |_| survey_machine(dir, &config, &members))?;
         found.volumes = objects.volumes();
+        let mut listed = Vec::new();
         if found.here == Here::Works {
             let answering = found.machines.iter().filter(|machine| machine.reach == Reach::Answers);
             let names: Vec<&str> = answering.map(|machine| machine.name.as_str()).collect();
-            find_copies(dir, &names, &mut found.volumes)?;
+            listed = find_copies(dir, &names, &mut found.volumes)?;
             // Such a server works through the members of the others.
             if members.iter().any(|member| member.is_own && member.state == MemberState::Unreachable)
                 && let Some(why) = survey::damage_of_member(dir, &config)?
@@ -73,6 +74,9 @@ impl Look {
         let lost = found.volumes.iter().filter(|volume| volume.is_missing || !remains(&volume.node));
         let lost = lost.map(|volume| volume.claim.clone()).collect();
         backups::choose(&mut catalog, &objects, &mut found, &lost)?;
+        if found.here == Here::Works && asked.backup.is_none() {
+            doubt_backups(&mut found, wishes, &listed);
+        }
         if matches!(found.here, Here::NoObjects(_)) && !found.is_ha {
             catalog.read_records()?;
             found.remarks.extend(catalog.assemble().remark_on_unknown_nodes());
@@ -156,6 +160,23 @@ impl Look {
         }
         let obstacles = Vec::from_iter(assembly.obstacles);
         Ok(Look { found, catalog, obstacles, flags })
+    }
+}
+
+/// A restore gives up all later data of its claim, so its user has to know where Stead could not look for that.
+fn doubt_backups(found: &mut Findings, wishes: &Wishes, listed: &[String]) {
+    if found.volumes.iter().all(|volume| volume.backup.is_none()) {
+        return;
+    }
+    if !found.unreadable.is_empty() {
+        found.risk = Some(RISK_OF_UNREADABLE);
+    }
+    for machine in &found.machines {
+        if !wishes.counts_as_lost(machine) && !listed.contains(&machine.name) {
+            let name = &machine.name;
+            found.remarks.push(format!("node {name} has not listed its disk, and may have newer data than the backup"));
+            found.risk = Some("a machine that you keep may have newer data");
+        }
     }
 }
 

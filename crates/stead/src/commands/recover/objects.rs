@@ -137,8 +137,8 @@ fn is_rejected(client: Client, claim: &str, orphan: &copies::Data) -> Result<boo
     Ok(orphan.is_given_up || orphan.directory.contains(ORPHAN_INFIX) || history.last_with(&orphan.token).is_some())
 }
 
-/// Asks these machines of the running cluster for further directories of the volumes.
-pub fn find_copies(data_dir: &Path, nodes: &[&str], volumes: &mut [Volume]) -> Result<()> {
+/// Asks these machines of the running cluster for further directories of the volumes. Returns those that have told.
+pub fn find_copies(data_dir: &Path, nodes: &[&str], volumes: &mut [Volume]) -> Result<Vec<String>> {
     let deadline = Instant::now() + REPORT_TIMEOUT;
     let listing = copies::of_nodes(data_dir, |node| nodes.contains(&node))?;
     for data in listing.data {
@@ -160,7 +160,7 @@ pub fn find_copies(data_dir: &Path, nodes: &[&str], volumes: &mut [Volume]) -> R
             _ => {}
         }
     }
-    Ok(())
+    Ok(listing.nodes)
 }
 
 /// A node compares its disk with the objects once a minute.
