@@ -5,7 +5,7 @@ use stead_control::drain;
 use stead_control::facts::state::is_node_ready;
 use stead_control::names::NODE;
 use stead_json::Value;
-use stead_kinds::persistentvolume::identity::{Record, State};
+use stead_kinds::persistentvolume::identity::{Record, State, open_question};
 use stead_kinds::persistentvolume::replicas::Replicas;
 use stead_kinds::persistentvolume::{SHARED_FROM, directory, disks, moves};
 use stead_store::Snapshot;
@@ -31,6 +31,8 @@ pub struct Facts {
     pub nodes: Vec<String>,
     is_retained: bool,
     is_out_of_reach: bool,
+    /// Whether its pods wait until it is known which copy counts.
+    is_in_question: bool,
     pub has_other_node: bool,
     promises: Vec<Verdict>,
     /// Why the data may be somewhere else than on the claim.
@@ -74,11 +76,13 @@ impl Facts {
         let has_other_node = objects.count(NODE) > 1
             && others.any(|node| is_node_ready(&node.view()) && node.value()["spec"]["unschedulable"] != true)
             && !home.is_some_and(|home| is_confined(home));
+        let is_in_question = open_question(objects, volume, nodes.first().map(String::as_str)).is_some();
         Facts {
             storage,
             nodes,
             is_retained: spec["persistentVolumeReclaimPolicy"] == "Retain",
             is_out_of_reach,
+            is_in_question,
             has_other_node,
             promises,
             bypass: None,
@@ -101,6 +105,9 @@ impl Facts {
         match (hazard, self.storage) {
             (Hazard::Restart | Hazard::Drain, _) if self.is_out_of_reach => {
                 plain(Outcome::Depends, "the volume is missing or out of reach now")
+            }
+            (Hazard::Restart | Hazard::Drain, _) if self.is_in_question => {
+                plain(Outcome::Depends, "its pods wait until it is known which copy of the volume counts")
             }
             (Hazard::Restart, _) => plain(Outcome::Whole, "the data is on a claim"),
             (Hazard::Drain, _) if !self.has_other_node => plain(Outcome::Waits, "no other node takes its pod"),

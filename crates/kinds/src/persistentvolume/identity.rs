@@ -11,6 +11,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use stead_api::Object;
 use stead_json::Value;
+use stead_store::Snapshot;
+
+use crate::machine::{NODE_LEASES, epoch};
+use crate::names::LEASE;
 
 /// On a volume, by its node: the [`Record`].
 pub const RECORD: &str = "stead.local/identity";
@@ -170,7 +174,7 @@ impl Record {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Report {
-    /// The [`epoch`](crate::machine::epoch) in which the node has compared its disk with all its records.
+    /// The [`epoch`] in which the node has compared its disk with all its records.
     pub epoch: Option<String>,
     /// The keys are the names of the volumes.
     pub copies: BTreeMap<String, Identity>,
@@ -207,6 +211,16 @@ impl Report {
     pub fn text(&self) -> String {
         serde_json::to_string(self).unwrap_or_default()
     }
+}
+
+/// Why the pods of a volume wait for a choice or for a node, so that it may get other data. `home` is its node.
+pub fn open_question<'a>(objects: &Snapshot, volume: &'a Object, home: Option<&str>) -> Option<&'a str> {
+    let notice = volume.meta.annotation(NOTICE)?;
+    let is_closed = Record::of(volume).is_some_and(|record| record.identity.is_closed());
+    let lease = home.and_then(|node| objects.find(LEASE, NODE_LEASES, node));
+    let report = lease.and_then(|lease| Report::in_epoch(lease, HELD, epoch(objects)));
+    let is_undecided = report.is_some_and(|report| report.undecided.contains(&*volume.key.name));
+    (is_closed || is_undecided).then_some(notice)
 }
 
 /// The token that the controller has found to be the newest in this epoch.

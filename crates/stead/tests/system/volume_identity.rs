@@ -101,6 +101,7 @@ fn restored_objects_start_no_pod_on_a_copy_that_was_given_up() {
         cluster.start("").ok();
         cluster.eventually("stead status --data-dir data | grep 'was given up for another; .* --node node-1'");
         cluster.kubectl("exec db-0 -- true").fails();
+        cluster.stead("status -o json").says("its pods wait until it is known which copy");
         cluster.stead("recover --dry-run").says("claim default/data-db-0: its pods wait");
         assert!(cluster.stead("volume move data-db-0 --to node-1").fails().contains("was given up"));
         let refused =

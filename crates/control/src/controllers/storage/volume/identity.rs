@@ -186,11 +186,10 @@ fn undecided_node<'a>(view: &View<'a>, volume: &Object) -> Option<&'a str> {
     report_of(view, home)?.undecided.contains(&*volume.key.name).then_some(home)
 }
 
-/// Why nothing may copy or move the volume yet: its pods wait for a choice or for a node, and it may get other data.
+/// Why nothing may copy or move the volume yet.
 pub fn open_question<'a>(view: &View, volume: &'a Object) -> Option<&'a str> {
-    let notice = volume.meta.annotation(NOTICE)?;
-    let is_closed = Record::of(volume).is_some_and(|record| record.identity.is_closed());
-    (is_closed || undecided_node(view, volume).is_some()).then_some(notice)
+    let home = directory::node_of(view, volume).map(|node| &*node.key.name);
+    stead_kinds::persistentvolume::identity::open_question(view.snapshot, volume, home)
 }
 
 struct Place {
