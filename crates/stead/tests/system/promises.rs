@@ -73,6 +73,11 @@ impl Run<'_> {
         self.rows = vec![Vec::new()];
     }
 
+    fn await_stored_drills(&self) {
+        let are_stored = "all(.items[].status; .drillResult == .storedDrillResult)";
+        self.cluster.eventually(&format!("kubectl -n shop get setbackups -o json | jq -e '{are_stored}'"));
+    }
+
     fn write(&mut self) {
         for replica in 0..self.rows.len() {
             self.sql(replica, "create table if not exists orders (); insert into orders default values");
@@ -106,7 +111,7 @@ impl Run<'_> {
                 self.stead("backup sts/db -n shop").ok();
                 self.sql(0, "alter table hidden rename to orders");
                 assert!(self.stead("drill sts/db -n shop").fails().contains("does not exist"));
-                cluster.eventually("kubectl -n shop get setbackups -o json | jq -e 'all(.items[].status; .drillResult == .storedDrillResult)'");
+                self.await_stored_drills();
             }
             Deed::GiveUpBackup => {
                 self.stead("backup sts/db -n shop").ok();
@@ -136,16 +141,21 @@ impl Run<'_> {
         self.write();
     }
 
-    /// If the set would not survive, its owner takes a backup first.
+    /// If the set would not survive, its owner takes a backup first. After a failed drill, that needs a drill of its own.
     fn promise(&mut self, hazard: &str) -> Value {
-        for _ in 0..2 {
+        for attempt in 0..3 {
             let status: Value = serde_json::from_str(&self.stead("status -o json").out).unwrap();
             let verdict =
                 status["safety"][0]["verdicts"].as_array().unwrap().iter().find(|one| one["hazard"] == hazard);
             if let Some(verdict) = verdict.filter(|verdict| verdict["outcome"] == "FromCopy") {
                 return verdict.clone();
             }
-            self.act(Deed::BackUpSet);
+            if attempt > 0 && verdict.is_some_and(|verdict| verdict["why"].to_string().contains("has had no drill")) {
+                self.stead("drill sts/db -n shop").ok();
+                self.await_stored_drills();
+            } else {
+                self.act(Deed::BackUpSet);
+            }
         }
         panic!("nothing is promised: {}", self.stead("status").out);
     }
