@@ -261,6 +261,11 @@ impl<'a> Planner<'a> {
             ));
         }
         let (namespace, claim_name) = claim.split_once('/').unwrap_or_default();
+        let get_it_back = if self.is_gone(node) {
+            format!("bring node {node} back with its disk")
+        } else {
+            format!("put its directory back on node {node}")
+        };
         let obstacle = match (&volume.kind, &volume.copy_on, &volume.backup) {
             (VolumeKind::Replicated { peer: Some(peer), is_in_sync }, ..) if !self.is_gone(peer) => {
                 if *is_in_sync {
@@ -284,12 +289,12 @@ impl<'a> Planner<'a> {
                  that directory away to get the backup"
             ),
             (_, None, None) if !self.found.unreadable.is_empty() => format!(
-                "is in no backup that could be read, so its pods wait: mount or repair {} and run this again, bring node \
-                 {node} back with its disk, or {NAME_A_BACKUP}",
+                "is in no backup that could be read, so its pods wait: mount or repair {} and run this again, \
+                 {get_it_back}, or {NAME_A_BACKUP}",
                 self.found.unreadable.join(" and ")
             ),
             (_, None, None) => format!(
-                "is in no backup that was found, so its pods wait: bring node {node} back with its disk, {NAME_A_BACKUP}, \
+                "is in no backup that was found, so its pods wait: {get_it_back}, {NAME_A_BACKUP}, \
                  or delete the claim and its pod to start EMPTY"
             ),
             (_, None, Some(backup)) => match self.heir_of(node, backup) {

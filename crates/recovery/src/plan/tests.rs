@@ -101,6 +101,8 @@ fn a_machine_that_has_joined_with_a_new_disk_gets_its_volumes_back() {
     let mut found = site(Here::Works, [Answers; 3]);
     found.volumes[3].is_missing = true;
     assert_eq!(outline(&found, &[]), "d>d");
+    found.volumes[3].backup = None;
+    assert!(outline(&found, &[]).contains("put its directory back on node d"));
 }
 
 #[test]
