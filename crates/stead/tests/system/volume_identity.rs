@@ -307,6 +307,20 @@ fn replicas_come_from_two_histories_only_by_the_id_of_the_plan() {
 }
 
 #[test]
+fn an_adoption_that_changes_the_data_of_one_replica_warns_of_the_others() {
+    let cluster = &sets::cluster("adopt-replica", 1);
+    sets::roll_out(cluster, &sets::manifest(cluster, "db", &[]));
+    let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    cluster.eventually(&format!("kubectl get pv {volume} -o json | grep token"));
+    let adopt = |arguments: &str| cluster.stead(&format!("volume adopt {arguments} --yes 2>&1"));
+    assert!(!adopt(&volume).ok().contains("other replicas"));
+    cluster.sh("mkdir data/nodes/node-0/volumes/pvc-earlier").ok();
+    cluster.eventually("stead volume list --data-dir data | grep 'orphan .*pvc-earlier'");
+    adopt("pvc-earlier --claim data-db-0").says("the other replicas of sts/db");
+    adopt(&volume).says("the other replicas of sts/db");
+}
+
+#[test]
 fn a_node_that_passes_off_an_old_copy_has_the_real_one_set_aside_and_not_deleted() {
     let cluster = &with_database("old-copy");
     let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");

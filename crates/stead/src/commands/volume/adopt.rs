@@ -21,13 +21,14 @@ use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
 use stead_kinds::persistentvolume::{SHARED_FROM, disks};
 use stead_node::node_of_directory;
+use stead_planner::claims::{KINDS, claims_in, name_of};
 use stead_planner::history::History;
 
 use super::adoption_note::{attach, deliver, inherited_history, note_of_choice};
 use super::copies::{self, Data, Kind};
 use super::dismiss;
 use super::replace_claim::{self, Occupant};
-use crate::commands::catalog::notes;
+use crate::commands::catalog::{local, notes};
 use crate::commands::restore::MANAGER;
 use crate::{complain, tell};
 
@@ -40,8 +41,10 @@ pub fn run(asked: &Adopt) -> Result<()> {
     let all = copies::of_cluster(&asked.cluster.data_dir)?;
     let data = find(&all, &asked.directory, asked.node.as_deref())?;
     let Some(volume) = client.object(&Key::new(VOLUME, "", &data.directory))? else {
-        await_adoption(client, &adopt_orphan(client, asked, data)?, data)?;
-        return notes::spread(client, None);
+        let claim = adopt_orphan(client, asked, data)?;
+        await_adoption(client, &claim, data)?;
+        notes::spread(client, None)?;
+        return warn_of_other_replicas(client, &claim);
     };
     let claim = choose_copy(client, asked, data, &volume, &all)?;
     let mut chosen = vec![(claim.clone(), data)];
@@ -58,13 +61,32 @@ pub fn run(asked: &Adopt) -> Result<()> {
             }
         }
     }
-    for (claim, data) in chosen {
-        await_adoption(client, &claim, data)?;
+    for (claim, data) in &chosen {
+        await_adoption(client, claim, data)?;
         for Data { directory, node, .. } in passed_over(data, &all) {
             complain!("the copy on node {node} is kept; `stead volume adopt {directory} --node {node}` changes to it");
         }
     }
-    notes::spread(client, None)
+    notes::spread(client, None)?;
+    if data.is_given_up || !matches!(data.kind, Kind::Claim | Kind::Newer) {
+        warn_of_other_replicas(client, &claim)?;
+    }
+    Ok(())
+}
+
+/// They may have followed the copy that the claim has left, and a database need not notice that.
+fn warn_of_other_replicas(client: Client, claim: &Key) -> Result<()> {
+    let claims = claims_in(&local::read(client, &claim.namespace, &KINDS)?);
+    let Some(own) = claims.get(&name_of(claim)) else { return Ok(()) };
+    if claims.values().any(|other| other.application == own.application && other.group != own.group && !other.is_spare)
+    {
+        complain!(
+            "stead: the other replicas of {} keep today's data. If they follow this one, let them copy it anew. Then \
+             back up, so that one backup fits all of them",
+            own.whole().arguments()
+        );
+    }
+    Ok(())
 }
 
 /// Two choices at once could leave the claims of one pod on different nodes, or dismiss the copy in use.
