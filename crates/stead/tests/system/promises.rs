@@ -141,7 +141,7 @@ impl Run<'_> {
         self.write();
     }
 
-    /// If the set would not survive, its owner takes a backup first. After a failed drill, that needs a drill of its own.
+    /// If the set would not survive, its owner takes a backup first. After a failed drill, that backup needs a drill.
     fn promise(&mut self, hazard: &str) -> Value {
         for attempt in 0..3 {
             let status: Value = serde_json::from_str(&self.stead("status -o json").out).unwrap();
