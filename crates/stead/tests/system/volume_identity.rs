@@ -74,6 +74,31 @@ fn a_diverged_copy_is_a_problem_until_it_is_dismissed_or_taken() {
 }
 
 #[test]
+fn a_resumed_restore_keeps_the_copy_that_was_chosen_meanwhile() {
+    let cluster = &with_database("resumed-choice");
+    let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    cluster.eventually(&format!("test -e data/nodes/node-0/volumes/.identities/{volume}"));
+    cluster.stead("down").ok();
+    cluster
+        .sh(&format!("cd data/nodes && cp -a node-0/volumes node-1 && echo friday > node-1/volumes/{volume}/day"))
+        .ok();
+    cluster.start("").ok();
+    let adopt = advice(cluster, "adopt");
+    runs_with(cluster, "node-0", "monday");
+    cluster.stead("backup sts/db").ok();
+    let first_run = cluster.stead("restore sts/db --yes").ok();
+    // This is what a kill leaves before the release of the volume.
+    let name = first_run.split_whitespace().find(|word| word.starts_with("undo-")).unwrap();
+    cluster.kubectl(&format!("annotate pv {volume} stead.local/restoring={name} stead.local/restore-command=x")).ok();
+    cluster.stead(&format!("{adopt} 2>&1")).says("its pods wait for `x`");
+    let second_run = cluster.stead("restore sts/db --yes 2>&1").says("has changed since the interrupted restore");
+    runs_with(cluster, "node-1", "monday");
+    let advice = second_run.split('`').find(|text| text.starts_with("stead restore pvc/")).unwrap();
+    cluster.sh(&format!("{advice} --yes --data-dir data")).ok();
+    runs_with(cluster, "node-1", "friday");
+}
+
+#[test]
 fn restored_objects_start_no_pod_on_a_copy_that_was_given_up() {
     let cluster = &with_database("given-up");
     let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");

@@ -15,19 +15,24 @@ use stead_control::facts::list;
 use stead_control::names::{NODE, POD, SNAPSHOT};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, RESTORE_COMMAND, RESTORING};
+use stead_kinds::persistentvolume::identity::Record;
 use stead_kinds::pod::placement::tolerates;
 use stead_kinds::statefulset::addresses::{POD_ADDRESSES, of_replica};
 use stead_planner::claims::{key_of, name_of};
 use stead_planner::point::UNDO;
 use stead_planner::selection::{Objects, uses_claim};
+use stead_transfer::saved::node_of;
 
 use super::MANAGER;
 use super::claim_data::ClaimData;
 use super::refill::{Fetched, Receiver};
 use crate::commands::catalog::entry::Entry;
 use crate::commands::catalog::local::{self, COORDINATION, OWNER_STATUS};
+use crate::complain;
 use crate::terminal::progress;
 
+/// On the snapshot of an undo: which data its volume had. See [`data_in`].
+const UNDO_OF: &str = "stead.local/undo-of";
 const POLL_EVERY: Duration = Duration::from_millis(100);
 /// Besides the grace period of the pods.
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
@@ -68,6 +73,7 @@ impl Filling<'_> {
 struct Undo<'a> {
     name: &'a str,
     claim: &'a Key,
+    data: String,
 }
 
 impl Undo<'_> {
@@ -177,6 +183,16 @@ impl<'a> InPlace<'a> {
             }
             return Err(error.context("no file was replaced"));
         }
+        for Undo { name, claim, .. } in snapshots.iter().filter(|snapshot| Some(snapshot.name) != self.undo.as_deref())
+        {
+            complain!(
+                "stead: claim {} has changed since the interrupted restore began; `stead restore pvc/{} -n {} --backup \
+                 {name}` brings back today's files",
+                name_of(claim),
+                claim.name,
+                claim.namespace
+            );
+        }
         for ((receiver, _), data) in self.claims.iter().zip(fetched) {
             if let Err(error) = receiver.refill(self.client, data, true) {
                 let volume = self.client.object(&receiver.volume_key);
@@ -232,15 +248,17 @@ impl<'a> InPlace<'a> {
     fn snapshots(&self) -> Result<Vec<Undo<'_>>> {
         let mut all = Vec::new();
         let Some(name) = &self.undo else { return Ok(all) };
-        for (Receiver { claim, volume, .. }, _) in &self.claims {
+        for (Receiver { claim, volume, volume_key, .. }, _) in &self.claims {
             // A volume whose directory is missing has no files to keep.
             if !volume["metadata"]["annotations"][DIRECTORY_ERROR].is_null() {
                 continue;
             }
-            let undo = Undo { name, claim };
-            // The interrupted run has released this claim, so it may have writes that its snapshot lacks.
-            if mark_of(volume) != Some(name) && self.client.object(&undo.key())?.is_some() {
-                all.push(Undo { name: &self.new_name, claim });
+            let undo = Undo { name, claim, data: data_in(&self.client.object(volume_key)?.unwrap_or_default()) };
+            // The interrupted run may have released the claim to its pods, or the claim has got other data since.
+            if let Some(earlier) = self.client.object(&undo.key())?
+                && (mark_of(volume) != Some(name) || earlier["metadata"]["annotations"][UNDO_OF] != *undo.data)
+            {
+                all.push(Undo { name: &self.new_name, claim, data: undo.data.clone() });
             }
             all.push(undo);
         }
@@ -248,10 +266,11 @@ impl<'a> InPlace<'a> {
     }
 
     fn keep_files(&self, snapshots: &[Undo], stopped: &Objects) -> Result<()> {
-        for undo @ Undo { name, claim } in snapshots {
+        for undo @ Undo { name, claim, data } in snapshots {
             let key = undo.key();
             let mut snapshot = json!({"apiVersion": stead_control::snapshot::API_VERSION, "kind": "VolumeSnapshot",
-                "metadata": {"namespace": &*key.namespace, "name": &*key.name, "labels": {UNDO: name}},
+                "metadata": {"namespace": &*key.namespace, "name": &*key.name, "labels": {UNDO: name},
+                    "annotations": {UNDO_OF: data}},
                 "spec": {"source": {"persistentVolumeClaimName": &*claim.name}}});
             if let Some(status) = self.owner_statuses.get(&name_of(claim)) {
                 snapshot["metadata"]["annotations"][OWNER_STATUS] = json!(status.to_string());
@@ -278,6 +297,12 @@ impl<'a> InPlace<'a> {
 
 fn mark_of(volume: &Value) -> Option<&str> {
     volume["metadata"]["annotations"][RESTORING].as_str()
+}
+
+/// Without pods, the files of a volume change only together with this text.
+fn data_in(volume: &Value) -> String {
+    let identity = Record::of_value(volume).map(|record| record.identity).unwrap_or_default();
+    format!("{}/{}/{}", node_of(volume).unwrap_or_default(), identity.token, identity.generation)
 }
 
 fn await_snapshot(client: Client, key: &Key) -> Result<()> {

@@ -137,8 +137,10 @@ impl Receiver {
             ),
             Reader::Snapshot(Snapshot { node: holder, .. }) => ensure!(
                 holder == node || own.contains(holder) && own.contains(node),
-                "the snapshot of {shown} is on another machine; run `stead volume move {} --to {holder}` first",
-                name_of(&self.claim)
+                "the snapshot of {shown} is on another machine; run `stead volume move {} --to {holder}` first, or \
+                 `stead volume adopt {} --node {holder}` if that has a copy",
+                name_of(&self.claim),
+                self.order.volume
             ),
         }
         require_fit(data, &self.volume).context(shown)

@@ -15,7 +15,7 @@ use stead_cli::flags::Adopt;
 use stead_client::Client;
 use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, STORAGE_CLASS, VOLUME, VOLUMES_DIRECTORY};
 use stead_json::{Value, json};
-use stead_kinds::persistentvolume::directory::{self, DIRECTORY_MADE};
+use stead_kinds::persistentvolume::directory::{self, DIRECTORY_MADE, RESTORE_COMMAND};
 use stead_kinds::persistentvolume::identity::{ADOPT, DISMISSED};
 use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
@@ -143,6 +143,9 @@ fn await_adoption(client: Client, claim: &Key, data: &Data) -> Result<()> {
     loop {
         let volume = client.object(&key)?.context("the volume was deleted meanwhile")?;
         if volume["metadata"]["annotations"][ADOPT].is_null() && volume["status"]["phase"] == "Bound" {
+            if let Some(command) = volume["metadata"]["annotations"][RESTORE_COMMAND].as_str() {
+                complain!("stead: its pods wait for `{command}`, which replaces this data; undo that afterwards");
+            }
             let objects = snapshot_of(&[(VOLUME.into(), volume)])?;
             let node = objects.get(&key).and_then(|volume| node_of_directory(volume)).unwrap_or_default();
             ensure!(node == data.node, "another command has chosen the copy on node {node} meanwhile");
