@@ -159,7 +159,12 @@ fn sum_up(subject: &mut Subject) {
     subject.verdicts.clear();
     for index in 0..Hazard::ALL.len() {
         let of_claims = subject.claims.iter().map(|claim| &claim.verdicts[index]);
-        subject.verdicts.extend(of_claims.min_by_key(|verdict| (verdict.outcome, verdict.as_of)).cloned());
+        let Some(mut worst) = of_claims.clone().min_by_key(|verdict| (verdict.outcome, verdict.as_of)).cloned() else {
+            continue;
+        };
+        // A claim with a certain backup may go back further than one with a doubtful backup.
+        worst.as_of = worst.as_of.and(of_claims.filter_map(|verdict| verdict.as_of).min());
+        subject.verdicts.push(worst);
     }
 }
 

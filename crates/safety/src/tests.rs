@@ -83,6 +83,23 @@ fn only_a_usable_copy_of_every_claim_counts() {
 }
 
 #[test]
+fn a_set_loses_as_much_as_the_claim_that_goes_back_furthest() {
+    let world = &mut world();
+    change(world, REPOSITORY, "far", json!({"spec": {"url": "s3://backups"}}));
+    back_up(world, "older", 100, Some("far"));
+    back_up(world, "newer", 200, Some("far"));
+    let history = format!("{} at {}", at(100), at(300));
+    change(
+        world,
+        CLAIM,
+        "data-db-0",
+        json!({"metadata": {"annotations": {stead_planner::history::RESTORED: history}}}),
+    );
+    let verdict = &set(world).verdicts[4];
+    assert_eq!((verdict.outcome, verdict.as_of), (Depends, Some(at(100))));
+}
+
+#[test]
 fn a_replica_counts_while_its_machine_is_ready() {
     let world = &mut world();
     let record = Replicas {
