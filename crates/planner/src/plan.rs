@@ -81,7 +81,7 @@ impl fmt::Display for Doubt {
             Doubt::LacksClaimOfPod => "which lacks another claim of the pod",
             Doubt::FailedDrill => "whose drill has failed",
             Doubt::LacksReplicas => "which lacks volumes",
-            Doubt::Undone => "which has data that a restore has since replaced",
+            Doubt::Undone => "which has data that you have since given up",
             Doubt::UndoneForPeer => "whose data you have given up for another replica",
             Doubt::AfterFailedDrill => "which has had no drill since that of an earlier backup has failed",
             Doubt::Misdated => "whose date is in the future",

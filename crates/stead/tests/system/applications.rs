@@ -41,7 +41,7 @@ fn no_restore_brings_back_what_a_reset_has_given_up() {
     cluster.stead("backup sts/db -n shop --to disk").ok();
     cluster.stead("reset seeded").ok();
     cluster.kubectl("delete namespace shop").ok();
-    cluster.stead("restore sts/db -n shop --yes").says("data that a restore has since replaced");
+    cluster.stead("restore sts/db -n shop --yes").says("data that you have since given up");
     has(cluster, "db-0", "seed");
 }
 
@@ -188,7 +188,7 @@ fn a_set_goes_back_in_time_and_forth_again() {
 
     cluster.sh(&restore).ok();
     cluster.kubectl("delete namespace shop").ok();
-    cluster.stead("restore ns/shop --yes").says("data that a restore has since replaced");
+    cluster.stead("restore ns/shop --yes").says("data that you have since given up");
     has(cluster, "db-0", "morning");
 
     cluster.kubectl("-n shop scale sts db --replicas 2").ok();

@@ -57,7 +57,7 @@ fn a_diverged_copy_is_a_problem_until_it_is_dismissed_or_taken() {
     cluster.stead("backup sts/db").ok();
     cluster.stead(&adopt).ok();
     runs_with(cluster, "node-1", "friday");
-    cluster.stead("status").says("data that a restore has since replaced");
+    cluster.stead("status").says("data that you have since given up");
     assert!(!cluster.stead("volume list -o json").ok().contains(r#""lastBackup": ""#));
     cluster.stead("backup sts/db").ok();
     cluster.eventually("stead status --check --data-dir data");
@@ -235,7 +235,7 @@ fn the_server_spreads_a_choice_whose_command_was_killed() {
     cluster.eventually(&format!("grep {chosen} data/.stead-restores.json"));
     cluster.eventually("kubectl get backuprepository disk -o json | grep restoresDigest");
     cluster.sh("kubectl delete sts db && kubectl delete pvc --all && rm data/.stead-restores.json").ok();
-    cluster.stead("restore sts/db --dry-run").says("which has data that a restore has since replaced");
+    cluster.stead("restore sts/db --dry-run").says("which has data that you have since given up");
 }
 
 #[test]
