@@ -140,7 +140,8 @@ fn picture(asked: &flags::Status) -> Result<Picture> {
         if let Some(advice) = stead_serve::machines::taken_out::advice(data_dir) {
             bail!("stead is down, because {advice}");
         }
-        match super::lifecycle::has_cluster(data_dir) {
+        // The settings outlast a lost store.
+        match data_dir.join(stead_serve::config::DESCRIPTION).exists() || super::lifecycle::has_cluster(data_dir) {
             true => bail!(
                 "the cluster in {} is down; `stead up` starts it, and `stead recover` helps if that fails",
                 data_dir.display()

@@ -211,6 +211,7 @@ fn objects_are_not_restored_unasked_if_the_record_of_choices_is_damaged() {
     assert!(refused.contains(".stead-restores.json is damaged") && refused.contains("remove that file"), "{refused}");
 
     cluster.sh("rm -r data/store").ok();
+    assert!(cluster.stead("status").fails().contains("`stead recover` helps"));
     let stopped = cluster.stead("recover --yes");
     assert!(stopped.code != 0 && stopped.out.contains("record of earlier restores is damaged"), "{stopped}");
     cluster.sh(stopped.out.lines().last().unwrap()).ok();
