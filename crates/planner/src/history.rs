@@ -62,6 +62,13 @@ impl History {
         self
     }
 
+    /// Notes when the claim was created, for another that replaces it. That may go back to this claim's data, and then
+    /// has its backups from that time on. The note gives up nothing.
+    pub fn with_creation(mut self, created: Option<Timestamp>) -> History {
+        self.0.extend(created.map(|at| Restore { at, to: at, left: None }));
+        self
+    }
+
     pub fn with_all(mut self, other: History) -> History {
         self.0.extend(other.0);
         self
@@ -112,6 +119,11 @@ impl History {
     /// The time of the oldest data that the claim has got.
     pub fn origin(&self) -> Option<Timestamp> {
         self.in_force().last().map(|restore| restore.to)
+    }
+
+    /// The last restore, unless the other history has it too.
+    pub fn last_beyond(&self, other: &History) -> Option<&Restore> {
+        self.0.last().filter(|restore| !other.0.contains(restore))
     }
 
     /// When the claim has last got data of a known time.
@@ -278,6 +290,14 @@ mod tests {
         assert_eq!(given_up(&first.clone().with(restore(4, 8))), [5, 6, 7]);
         let returned = Restore { to: first.last_with("t5").unwrap(), at: at(8), left: None };
         assert_eq!(given_up(&first.with(returned)), [5, 6, 7]);
+    }
+
+    #[test]
+    fn a_successor_that_returns_to_the_first_data_has_all_its_backups() {
+        let replaced = History::default().with_creation(Some(at(2))).with(restore(2, 5));
+        let returned = Restore { to: replaced.last_with("t5").unwrap(), at: at(8), left: None };
+        let history = replaced.with_creation(Some(at(5))).with(returned);
+        assert_eq!((history.origin(), given_up(&history)), (Some(at(2)), vec![5, 6, 7]));
     }
 
     #[test]

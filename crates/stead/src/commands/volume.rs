@@ -58,7 +58,7 @@ fn list(data_dir: &Path, is_json: bool) -> Result<()> {
     }
     let mut used = BTreeMap::new();
     for node in all.iter().filter_map(|volume| volume.node.clone()).collect::<BTreeSet<_>>() {
-        match measure(data_dir, &node) {
+        match measure(data_dir, &node, false) {
             Ok(sizes) => drop(used.insert(node, sizes)),
             Err(error) => complain!("stead: node {node}: {error:#}"),
         }
@@ -98,8 +98,8 @@ fn list(data_dir: &Path, is_json: bool) -> Result<()> {
 }
 
 /// The bytes that each volume of a node takes.
-fn measure(data_dir: &Path, node: &str) -> Result<BTreeMap<String, u64>> {
-    let order = Order::Measure { node: node.into(), of_snapshots: false };
+fn measure(data_dir: &Path, node: &str, of_snapshots: bool) -> Result<BTreeMap<String, u64>> {
+    let order = Order::Measure { node: node.into(), of_snapshots };
     let answer = during("measuring", |watcher| Session::of_command(data_dir, node)?.call(order, watcher))?;
     let Answer::Sizes(sizes) = answer else { return Err(unexpected().into()) };
     Ok(sizes)

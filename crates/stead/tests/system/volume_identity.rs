@@ -278,6 +278,71 @@ fn a_claim_that_was_made_anew_after_the_objects_were_saved_goes_on_with_its_data
 }
 
 #[test]
+fn an_adopted_volume_gets_its_backups_back_from_the_empty_claim_that_followed_it() {
+    let cluster = &with_database("adopt-retained");
+    cluster.sh("RESTIC_PASSWORD=x stead repository add disk local:$PWD/restic --data-dir data").ok();
+    let first = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    cluster.eventually(&format!("kubectl get pv {first} -o json | grep token"));
+    cluster
+        .kubectl(&format!(r#"patch pv {first} -p '{{"spec": {{"persistentVolumeReclaimPolicy": "Retain"}}}}'"#))
+        .ok();
+    cluster.stead("backup sts/db --to disk").ok();
+    cluster.sh("kubectl cordon node-1 && kubectl delete pvc data-db-0 --wait=false && kubectl delete pod db-0").ok();
+    cluster.eventually("kubectl exec db-0 -- test ! -e /data/day");
+    cluster.stead("backup sts/db --to disk").ok();
+    cluster.stead(&format!("volume adopt {first} --yes")).ok();
+    runs_with(cluster, "node-0", "monday");
+    cluster.stead("restore sts/db --yes").says("also has the newer");
+    runs_with(cluster, "node-0", "monday");
+}
+
+#[test]
+fn the_repetition_of_a_killed_adoption_keeps_the_backups_of_its_orphan() {
+    let cluster = &with_database("adopt-again");
+    cluster.sh("RESTIC_PASSWORD=x stead repository add disk local:$PWD/restic --data-dir data").ok();
+    let first = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    let identity = format!("data/nodes/node-0/volumes/.identities/{first}");
+    cluster.eventually(&format!("kubectl get pv {first} -o json | grep token"));
+    cluster.stead("backup sts/db --to disk").ok();
+    // A lost store leaves such directories of snapshots.
+    cluster.sh("cd data/nodes/node-0/volumes && mkdir snapcontent-x && echo friday > snapcontent-x/day").ok();
+    cluster.stead("volume adopt snapcontent-x --claim data-db-0 --yes").ok();
+    runs_with(cluster, "node-0", "friday");
+    cluster.stead("backup sts/db --to disk").ok();
+    cluster.kubectl(&format!("delete pv {first}")).ok();
+
+    // The adoption gives a given-up copy a new token.
+    cluster.sh(&format!("jq -c '.givenUp = true' {identity} > marked && mv marked {identity}")).ok();
+    let token = cluster.sh(&format!("jq -j .token {identity}")).ok();
+    cluster.kubectl(r#"patch pvc data-db-0 -p '{"metadata": {"finalizers": ["example.com/hold"]}}'"#).ok();
+    let kill_adoption = |condition: &str| {
+        let adopt = format!("stead volume adopt {first} --yes --data-dir data");
+        cluster.sh(&format!("{adopt} & until {condition}; do sleep 0.1; done; kill -9 $!")).ok();
+    };
+    kill_adoption(&format!("! grep -q '\"token\":\"{token}' {identity}"));
+    let note = format!("kubectl get pv {first} -o json | grep restored-data");
+    kill_adoption(&format!("! {note} | grep -qF '{}'", cluster.sh(&note).ok().trim()));
+    cluster.kubectl("delete pvc data-db-0 --wait=false").ok();
+    cluster.kubectl(r#"patch pvc data-db-0 --type merge -p '{"metadata": {"finalizers": null}}'"#).ok();
+    cluster.kubectl("delete pod db-0 --ignore-not-found").ok();
+    runs_with(cluster, "node-0", "monday");
+    cluster.stead("restore sts/db --yes").says("also has the newer");
+    runs_with(cluster, "node-0", "monday");
+}
+
+#[test]
+fn an_orphan_of_unknown_origin_inherits_no_backup_of_adopted_data() {
+    let cluster = &with_database("adopt-unknown");
+    cluster.stead("backup sts/db").ok();
+    let first = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    cluster.sh("cd data/nodes/node-0/volumes && mkdir pvc-x pvc-y").ok();
+    for directory in ["pvc-x", &first, "pvc-y"] {
+        cluster.stead(&format!("volume adopt {directory} --claim data-db-0 --yes")).ok();
+    }
+    cluster.stead("restore sts/db --dry-run").says("data that you have since given up");
+}
+
+#[test]
 fn restored_objects_start_no_pod_on_the_retained_volume_of_an_earlier_claim() {
     let cluster = &with_database("retained-anew");
     let retain = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});

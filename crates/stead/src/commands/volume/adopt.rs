@@ -188,7 +188,8 @@ fn adopt_orphan(client: Client, asked: &Adopt, data: &Data) -> Result<Key> {
     let size = match &asked.size {
         Some(size) => size.clone(),
         None => {
-            let bytes = super::measure(client.data_dir, &data.node)?.remove(&data.directory);
+            let was_snapshot = data.directory.starts_with("snapcontent-");
+            let bytes = super::measure(client.data_dir, &data.node, was_snapshot)?.remove(&data.directory);
             format!("{}Gi", bytes.context("its size is unknown; give --size")?.div_ceil(1 << 30).max(1))
         }
     };
@@ -213,7 +214,8 @@ fn adopt_orphan(client: Client, asked: &Adopt, data: &Data) -> Result<Key> {
     let occupant = Occupant::confirm(client, &claim, &volume, asked.yes)?;
     if let Some(occupant) = &occupant {
         occupant.fit(&mut volume["spec"]);
-        attach(&mut volume, &inherited_history(client, &claim, data)?);
+        let history = inherited_history(client, &claim, data, &volume)?;
+        attach(&mut volume, &history);
     }
     ensure!(client.create_object(VOLUME, &volume, MANAGER)?, "somebody else has adopted it meanwhile");
     create_claim(client, &claim, &volume, occupant)?;
@@ -262,7 +264,7 @@ fn choose_copy(client: Client, asked: &Adopt, data: &Data, volume: &Value, all: 
     patch["spec"]["claimRef"]["resourceVersion"] = Value::Null;
     if let Some(occupant) = &occupant {
         occupant.fit(&mut patch["spec"]);
-        attach(&mut patch, &inherited_history(client, &claim, data)?);
+        attach(&mut patch, &inherited_history(client, &claim, data, volume)?);
     }
     client.patch_object(&key, &patch)?;
     create_claim(client, &claim, &client.object(&key)?.context("the volume was deleted meanwhile")?, occupant)?;

@@ -60,23 +60,32 @@ fn note_of_change(history: &History, chosen: &Data, volume: &Value, all: &[Data]
 }
 
 /// The history of a claim that is replaced, with the change to this data. A set may make the claim anew without it.
-pub fn inherited_history(client: Client, claim: &Key, chosen: &Data) -> Result<History> {
+pub fn inherited_history(client: Client, claim: &Key, chosen: &Data, chosen_volume: &Value) -> Result<History> {
     let Some(predecessor) = client.object(claim)? else { return Ok(History::default()) };
     let volume = client.object(&volume_key(&predecessor))?.unwrap_or_default();
     let history = History::of(&predecessor);
     let created = predecessor["metadata"]["creationTimestamp"].as_str().and_then(|text| text.parse().ok());
-    let mut to = history.last_with(&chosen.token);
+    let mut to = history.last_with(&chosen.token).or(time_found_earlier(claim, &history, chosen_volume));
     if to.is_none() {
         // The predecessor is that of restored objects, and the claim has had this data since.
         if names_left_copy(&volume) && !chosen.is_given_up {
             return Ok(history);
         }
-        to = last_backup_of(client, claim, chosen, created);
+        // A claim that began empty has only backups of its own data to give up.
+        let began_empty = created.filter(|_| history.is_empty());
+        to = last_backup_of(client, claim, chosen, None).or(began_empty);
     }
-    Ok(history.with(notes::change_to(to.or(created), notes::token_of(&volume))))
+    Ok(history.with_creation(created).with(notes::change_to(to, notes::token_of(&volume))))
 }
 
-/// When this data was last backed up, if that was after a time. Only restored objects do not know of such a backup.
+/// The time of the data, if an interrupted adoption has found it. An orphan has got a new token since.
+fn time_found_earlier(claim: &Key, known: &History, volume: &Value) -> Option<Timestamp> {
+    let reference = &volume["spec"]["claimRef"];
+    let is_reserved = reference["namespace"] == *claim.namespace && reference["name"] == *claim.name;
+    History::of(volume).last_beyond(known).filter(|_| is_reserved).map(|restore| restore.to)
+}
+
+/// When this data was last backed up, if that was after a time.
 fn last_backup_of(client: Client, claim: &Key, data: &Data, after: Option<Timestamp>) -> Option<Timestamp> {
     search_backups(client, claim, data, after).unwrap_or_else(|error| {
         complain!("stead: back up now, because the backups of this data may count as given up: {error:#}");

@@ -230,8 +230,8 @@ fn ask_about_own_copy(view: &View, volume: &Object, node: &str) -> String {
             format!("`stead volume adopt {directory} --node {other}` starts them on the other copy")
         }
         None => format!(
-            "start or join the machine that has the other (if that is lost, `stead volume dismiss {name} --node {node}` \
-             says how to restore a backup)"
+            "adopt the other if `stead volume list` shows it, or else start or join its machine (if that is lost, \
+             `stead volume dismiss {name} --node {node}` says how to restore a backup)"
         ),
     };
     format!(
