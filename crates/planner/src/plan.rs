@@ -291,7 +291,8 @@ impl<'a> Plan<'a> {
         // A claim that has got the data of its predecessor goes on with that.
         let is_heir =
             wanted().any(|member| member.claim.history.origin().is_some_and(|to| Some(to) < member.claim.created));
-        if let Some(point) = points.iter().find(|point| !is_own(point)).filter(|_| !is_heir || chosen.is_none()) {
+        let goes_on = is_heir && chosen.is_some_and(|point| !flaws(point).is_given_up);
+        if let Some(point) = points.iter().find(|point| !is_own(point)).filter(|_| !goes_on) {
             self.pass_over(point, application, Doubt::OfEarlierClaim);
         }
     }
@@ -327,10 +328,10 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Whether a replica gets data of a time that its owner has given up for another. Shards may want that, and the
-    /// copies of one database do not, so a person has to agree.
-    pub fn mixes_histories(&self) -> bool {
-        self.sources.values().any(|source| source.doubt == Some(Doubt::UndoneForPeer))
+    /// Whether a replica gets data of a time that its owner has given up, for it or for another. That may be all there
+    /// is, or right for a shard, but a person has to agree.
+    pub fn takes_given_up_data(&self) -> bool {
+        self.sources.values().any(|source| matches!(source.doubt, Some(Doubt::Undone | Doubt::UndoneForPeer)))
             || self.splits.iter().any(|split| split.why == Doubt::Undone)
     }
 

@@ -98,8 +98,8 @@ impl Catalog {
         if self.query.backup.is_some() {
             // Whoever names a backup has chosen.
             None
-        } else if plan.mixes_histories() {
-            Some("a replica would get data of a time that you have given up for another")
+        } else if plan.takes_given_up_data() {
+            Some("a replica would get data of a time that you have given up")
         } else if self.successor.is_some() {
             Some("the cluster that has replaced this one has newer backups")
         } else if self.damaged_notes.is_some() {
