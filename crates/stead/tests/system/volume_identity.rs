@@ -278,6 +278,21 @@ fn a_claim_that_was_made_anew_after_the_objects_were_saved_goes_on_with_its_data
 }
 
 #[test]
+fn a_plan_names_the_older_backup_with_the_same_name() {
+    let cluster = &with_database("namesakes");
+    cluster.sh("RESTIC_PASSWORD=x stead repository add disk local:$PWD/restic --data-dir data").ok();
+    let restic = "RESTIC_PASSWORD=x restic --no-cache -r restic";
+    for _ in 0..2 {
+        cluster.stead("backup --to disk").ok();
+    }
+    let names = cluster.sh(&format!("{restic} snapshots --json | grep -o 'name=cluster-[^\"]*' | sort -u")).ok();
+    for name in names.lines() {
+        cluster.sh(&format!("{restic} tag --tag {name} --remove {name} --add name=twin")).ok();
+    }
+    cluster.stead("restore sts/db --backup twin --dry-run").says("also has the name twin; --backup ");
+}
+
+#[test]
 fn an_adopted_volume_gets_its_backups_back_from_the_empty_claim_that_followed_it() {
     let cluster = &with_database("adopt-retained");
     cluster.sh("RESTIC_PASSWORD=x stead repository add disk local:$PWD/restic --data-dir data").ok();

@@ -120,6 +120,7 @@ impl Catalog {
                 "cluster {cluster} has replaced this one, and has NEWER backups, up to {time:.0}; --cluster {cluster} takes those"
             ));
         }
+        remarks.extend(self.remark_on_namesakes());
         for (claim, Source { point, doubt }) in &plan.sources {
             remarks.extend(doubt.map(|doubt| format!("claim {claim} comes from {point}, {doubt}")));
         }
@@ -133,6 +134,18 @@ impl Catalog {
             remarks.extend(point.damage.as_ref().map(|why| format!("{point}{age} cannot be read: {why}")));
         }
         remarks
+    }
+
+    /// Restored objects take a backup again that was under way when they were saved.
+    fn remark_on_namesakes(&self) -> Option<String> {
+        let name = self.query.backup.as_ref()?;
+        let newest = &self.entries.first()?.point;
+        let older = self
+            .entries
+            .iter()
+            .map(|entry| &entry.point)
+            .find(|point| point.scope == newest.scope && point.form == Form::Backup && point.time < newest.time)?;
+        Some(format!("a backup of {:.0} also has the name {name}; --backup {} takes that", older.time, older.id))
     }
 }
 
@@ -179,8 +192,13 @@ impl<'a> Assembly<'a> {
     pub fn departures(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (application, entries) in self.applications() {
+            let part = if entries.len() > 1 { "a part of " } else { "" };
             for Entry { point, .. } in entries.into_iter().filter(|entry| !self.is_base(entry)) {
-                lines.push(format!("{} comes from {point}, as it was at {:.0}", application.arguments(), point.time));
+                lines.push(format!(
+                    "{part}{} comes from {point}, as it was at {:.0}",
+                    application.arguments(),
+                    point.time
+                ));
             }
         }
         lines
