@@ -1,6 +1,6 @@
 //! `stead backups`: lists every restore point, with its real size and its drill.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use serde::Serialize;
@@ -112,6 +112,7 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
     let has_target = |entry: &Entry| !part_of(&entry.point.claims, target).is_empty() || entry.has_objects_of(target);
     let chosen = if target.is_cluster() { BTreeMap::new() } else { catalog.assemble().applications() };
     let histories = catalog.histories();
+    let own_claims = own_claims(catalog);
     let mut sizes = BTreeMap::new();
     let mut rows = Vec::new();
     for entry in catalog.entries.iter().rev() {
@@ -131,9 +132,8 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
             Holder::Archive(file) => manifest_of(file).is_ok_and(|manifest| !manifest.has_volumes),
             Holder::Snapshots(_) => false,
         };
-        let is_replaced = |(claim, created)| {
-            catalog.live.get(claim).is_some_and(|live| live.created != Some(created) && !live.existed_at(point.time))
-        };
+        let is_replaced =
+            |(claim, created)| catalog.live.contains_key(claim) && !own_claims.contains(&(claim, created));
         let claims = entry.listing().into_iter().flat_map(|backup| &backup.claims);
         let is_held =
             |claim: &&String| point.held.contains_key(*claim) || claims.clone().any(|(name, _)| name == *claim);
@@ -164,6 +164,20 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
         });
     }
     rows
+}
+
+/// The names and creation times of today's claims, and of the earlier claims whose data they have got.
+fn own_claims(catalog: &Catalog) -> BTreeSet<(&String, jiff::Timestamp)> {
+    let mut own = BTreeSet::new();
+    for backup in catalog.entries.iter().filter_map(Entry::listing) {
+        for (name, created) in &backup.claims {
+            if catalog.live.get(name).is_some_and(|live| live.created == Some(*created) || live.existed_at(backup.time))
+            {
+                own.insert((name, *created));
+            }
+        }
+    }
+    own
 }
 
 /// Of a backup of the cluster, only the target's part counts. `measured` has the sizes of each node's snapshots.

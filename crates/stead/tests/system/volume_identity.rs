@@ -278,6 +278,23 @@ fn a_claim_that_was_made_anew_after_the_objects_were_saved_goes_on_with_its_data
 }
 
 #[test]
+fn the_backups_before_a_restored_one_are_of_the_same_claim() {
+    let cluster = &with_database("own-backups");
+    cluster.sh("RESTIC_PASSWORD=x stead repository add disk local:$PWD/restic --data-dir data").ok();
+    for _ in 0..2 {
+        cluster.stead("backup sts/db --to disk").ok();
+    }
+    cluster.kubectl("delete sts/db pvc/data-db-0").ok();
+    cluster.stead("restore sts/db --yes").ok();
+    runs_with(cluster, "node-0", "monday");
+    let listed = cluster.stead("backups sts/db").ok();
+    assert!(!listed.contains("of an earlier claim"), "{listed}");
+
+    cluster.sh("kubectl delete pvc data-db-0 --wait=false && kubectl delete pod db-0").ok();
+    cluster.eventually("[ $(stead backups sts/db --data-dir data | grep -c 'of an earlier claim') = 2 ]");
+}
+
+#[test]
 fn a_plan_names_the_older_backup_with_the_same_name() {
     let cluster = &with_database("namesakes");
     cluster.sh("RESTIC_PASSWORD=x stead repository add disk local:$PWD/restic --data-dir data").ok();
