@@ -14,7 +14,7 @@ use stead_json::Value;
 use stead_kinds::persistentvolume::directory::{self, EXCLUDE_FROM_BACKUP};
 use stead_store::Snapshot;
 
-use crate::manifest::{self, ELSEWHERE, Gap, STATIC, Volume};
+use crate::manifest::{self, ELSEWHERE, FOR_UPLOAD, Gap, STATIC, Volume};
 
 const MISSING_SHOWN_MAX: usize = 5;
 
@@ -218,7 +218,7 @@ impl<'a> Machine<'a> {
         } else if !self.nodes.contains(&node) {
             Data::Elsewhere(format!("it {ELSEWHERE}, node {node}"))
         } else if workspace::thin_path(&path).is_dir() {
-            Data::LeftOut("it exists only for an upload that is under way".into())
+            Data::LeftOut(FOR_UPLOAD.into())
         } else if directory::is_made(object) || path.is_dir() {
             Data::Directory { member, path }
         } else {

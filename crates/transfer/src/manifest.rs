@@ -14,6 +14,8 @@ pub const FORMAT: u32 = 1;
 pub const STATIC: &str = "static";
 /// Earlier releases have no [`Gap`], and know [`Gap::Elsewhere`] by these words in the reason.
 pub const ELSEWHERE: &str = "is on another machine";
+/// The reason for the temporary snapshot of another backup, which nobody misses.
+pub const FOR_UPLOAD: &str = "it exists only for an upload that is under way";
 /// A reason keeps this many characters of its start and of its end. A path between them may have thousands.
 const REASON_END_CHARS: usize = 150;
 
@@ -126,7 +128,9 @@ impl Volume {
 
     /// Whether people have to be told what the backup has of it.
     pub fn is_notable(&self) -> bool {
-        self.left_out.is_some() || !self.excluded.is_empty() || self.warning.is_some()
+        self.left_out.as_ref().is_some_and(|why| why != FOR_UPLOAD)
+            || !self.excluded.is_empty()
+            || self.warning.is_some()
     }
 
     /// The node that its data was on, if the backup has that.
@@ -170,6 +174,15 @@ pub fn user_of(object: &stead_json::Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nobody_is_told_of_the_snapshot_of_an_upload() {
+        let mut volume = Volume::default();
+        volume.leave_out(Gap::ByDesign, FOR_UPLOAD);
+        assert!(!volume.is_notable());
+        volume.leave_out(Gap::ByDesign, "the snapshot is missing on its node");
+        assert!(volume.is_notable());
+    }
 
     #[test]
     fn only_the_reasons_of_earlier_releases_are_known_by_their_words() {
