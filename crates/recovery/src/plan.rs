@@ -21,6 +21,8 @@ pub struct Wishes {
     pub lost: Option<Vec<String>>,
     pub onto: Option<String>,
     pub snapshot: Option<Saved>,
+    /// Whether an earlier run has printed these flags, so that no name in them is mistyped.
+    pub are_from_plan: bool,
 }
 
 #[derive(Debug, Default)]
@@ -90,7 +92,7 @@ impl<'a> Planner<'a> {
                 Some(_) => {}
                 // An interrupted run may have deleted it, or the objects are not known yet.
                 None if self.found.volumes.iter().any(|volume| volume.node == *name) => {}
-                None if self.found.machines.is_empty() => {}
+                None if self.found.machines.is_empty() || self.wishes.are_from_plan => {}
                 None => {
                     let nodes = Vec::from_iter(self.found.machines.iter().map(|machine| machine.name.as_str()));
                     return Err(format!(
@@ -252,7 +254,7 @@ impl<'a> Planner<'a> {
         }
         if let Some(Orphan { node, directory }) = &volume.orphan {
             let other_way = match volume.backup.as_ref().and_then(|backup| backup.id.as_ref()) {
-                Some(id) => format!("add --backup {id}"),
+                Some(id) => format!("add --backup {id} to `stead recover`"),
                 None => "move that directory away".into(),
             };
             return self.plan.obstacles.push(format!(

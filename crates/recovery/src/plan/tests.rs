@@ -106,6 +106,13 @@ fn a_machine_that_has_joined_with_a_new_disk_gets_its_volumes_back() {
 }
 
 #[test]
+fn a_printed_command_can_be_repeated_after_its_last_step() {
+    let found = site(Here::Works, [Answers; 3]);
+    let again = plan(&found, &Wishes { lost: Some(vec!["e".into()]), are_from_plan: true, ..Wishes::default() });
+    assert!(again.steps.is_empty() && again.obstacles.is_empty(), "{again:?}");
+}
+
+#[test]
 fn a_mistyped_name_changes_nothing() {
     let found = site(Here::Works, [Answers, Answers, Silent]);
     assert!(outline(&found, &["d", "dd"]).starts_with("--lost names dd"));

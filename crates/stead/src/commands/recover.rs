@@ -16,13 +16,14 @@ use std::fs::File;
 
 use anyhow::{Result, bail, ensure};
 use stead_cli::flags::Recover;
-use stead_client::{Client, rights};
+use stead_client::{Client, kubeconfig, rights};
 use stead_recovery::findings::Here;
 use stead_recovery::plan::{Plan, Wishes, plan};
 use stead_recovery::step::Step;
 use stead_serve::recovery::survey::saved_snapshot;
 
 use self::look::Look;
+use self::objects::Objects;
 use crate::tell;
 use crate::terminal::confirm::Consent;
 
@@ -51,9 +52,14 @@ pub fn run(mut asked: Recover) -> Result<()> {
             tell!("An earlier run has restored the site on this machine.");
             is_resumed = true;
         }
-        if is_resumed && look.found.here == Here::Works && !asked.dry_run {
-            super::context::merge(None, dir)?;
-            site::keep_keys(&asked, &look.catalog)?;
+        if look.found.here == Here::Works && !asked.dry_run {
+            // A run that names no lost machine cannot tell that it follows an interrupted one.
+            if is_resumed || asked.from.is_some() && kubeconfig::context(dir).is_none() {
+                super::context::merge(None, dir)?;
+            }
+            if is_resumed {
+                site::keep_keys(&asked, &look.catalog)?;
+            }
         }
         if !taken.is_empty() {
             if look.found.here == Here::Node {
@@ -99,6 +105,7 @@ fn wishes_of(asked: &Recover) -> Result<Wishes> {
         lost: (!asked.lost.is_empty()).then(|| named.collect()),
         onto: asked.onto.clone(),
         snapshot: asked.snapshot.as_deref().map(saved_snapshot).transpose()?,
+        are_from_plan: asked.plan.is_some(),
     })
 }
 
@@ -143,9 +150,11 @@ fn finish(asked: &Recover, look: &Look, mut plan: Plan, taken: &[Step]) -> Resul
     if plan.steps.iter().any(|step| matches!(step, Step::RestoreVolume(_))) {
         super::catalog::notes::spread(Client::new(&asked.cluster.data_dir), asked.credentials.as_deref())?;
     }
-    for remark in &plan.remarks {
+    let pending = Objects::of_running(&asked.cluster.data_dir)?.pending_restores();
+    for remark in plan.remarks.iter().filter(|remark| !pending.contains(remark)) {
         tell!("Note: {remark}.");
     }
+    plan.obstacles.extend(pending);
     steps::invite(asked, look, &[taken, &plan.steps].concat())?;
     ensure!(plan.obstacles.is_empty(), "this is left to do:\n  {}", plan.obstacles.join("\n  "));
     tell!("All steps are taken. Pods may need two minutes to start; `stead status` shows them.");

@@ -262,6 +262,8 @@ fn an_operators_deployment_comes_back_on_an_empty_machine() {
     assert!(too_early.code != 0 && too_early.out.contains("makes room for it"), "{too_early}");
     new.sh("on server stead delete --data-dir data").ok();
     assert!(!new.sh(&recover).says("All steps are taken").contains("no pod gets its old address"));
+    // An interrupted run may not have written it yet.
+    new.sh(&format!("rm $KUBECONFIG && {recover}")).says("nothing to recover");
     has(new, "deploy/wiki", "first");
     assert_eq!(new.value("service kubernetes", "{.spec.clusterIP}"), format!("10.{}.0.1", cluster.network));
     new.kubectl("-n shop get secret/password setbackup/wiki-w-offsite backuprepository/offsite").ok();

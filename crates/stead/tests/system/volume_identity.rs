@@ -278,6 +278,20 @@ fn a_claim_that_was_made_anew_after_the_objects_were_saved_goes_on_with_its_data
 }
 
 #[test]
+fn a_recovery_is_unfinished_while_pods_wait_for_a_restore() {
+    let cluster = &with_database("pending-restore");
+    let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    cluster.stead("backup all.tar --volumes").ok();
+    let marks = "stead.local/restoring=1 'stead.local/restore-command=stead restore sts/db'";
+    cluster.kubectl(&format!("annotate pv {volume} {marks}")).ok();
+    cluster.sh(&format!("stead down --data-dir data && rm -r data/nodes/node-0/volumes/{volume}")).ok();
+    cluster.start("").ok();
+    cluster.eventually("stead recover --from all.tar --dry-run --data-dir data | grep 'restore claim'");
+    let left = cluster.stead("recover --from all.tar --yes").fails();
+    assert!(left.contains("left to do") && left.contains("run `stead restore sts/db`"), "{left}");
+}
+
+#[test]
 fn the_backups_before_a_restored_one_are_of_the_same_claim() {
     let cluster = &with_database("own-backups");
     cluster.sh("RESTIC_PASSWORD=x stead repository add disk local:$PWD/restic --data-dir data").ok();

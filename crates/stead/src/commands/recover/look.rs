@@ -1,6 +1,5 @@
 //! Gathers what is left: the state of this machine, the other machines, the volumes and the backups.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::Result;
@@ -12,7 +11,6 @@ use stead_control::names::VOLUME;
 use stead_host::named_disks::{self, NamedDisk, arrivals};
 use stead_host::workspace::Workspace;
 use stead_io::etcd_status::{Member, MemberState};
-use stead_kinds::persistentvolume::directory::RESTORE_COMMAND;
 use stead_kinds::persistentvolume::identity::NOTICE;
 use stead_planner::copies::Arrival;
 use stead_planner::machines::Machines;
@@ -87,10 +85,7 @@ impl Look {
             found.remarks.push(notes::warning_of_damage(&file));
             found.risk = Some(notes::RISK_OF_DAMAGE);
         }
-        let volumes = objects.snapshot.list(VOLUME, "");
-        for command in BTreeSet::from_iter(volumes.filter_map(|volume| volume.meta.annotation(RESTORE_COMMAND))) {
-            found.remarks.push(format!("pods wait for a restore; if that was interrupted, run `{command}`"));
-        }
+        found.remarks.extend(objects.pending_restores());
         let mut obstacles = Vec::new();
         for volume in &found.volumes {
             let object = objects.snapshot.find(VOLUME, "", &volume.name).filter(|_| objects.is_live);

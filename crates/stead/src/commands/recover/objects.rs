@@ -1,5 +1,6 @@
 //! The objects that a recovery goes by: those of the running cluster, of a stopped server or of a backup.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -82,6 +83,15 @@ impl Objects {
 
     pub fn claims(&self) -> Claims {
         claims_in(&stead_planner::application::in_namespace(&self.snapshot, "", KINDS))
+    }
+
+    /// A line for each restore that holds up pods.
+    pub fn pending_restores(&self) -> Vec<String> {
+        let volumes = self.snapshot.list(VOLUME, "");
+        let commands =
+            BTreeSet::from_iter(volumes.filter_map(|volume| volume.meta.annotation(directory::RESTORE_COMMAND)));
+        let advice = |command| format!("pods wait for a restore; if that was interrupted, run `{command}`");
+        commands.into_iter().map(advice).collect()
     }
 
     /// The volumes of claims that are on one machine's disk.

@@ -37,7 +37,10 @@ pub fn findings(Look { found, catalog, .. }: &Look) {
     if found.is_ha && found.here != Here::Empty {
         tell!("  newest snapshot of etcd: {}", with_age(found.snapshot.as_ref()));
     }
-    tell!("  newest backup of the cluster: {}", with_age(found.backup.as_ref()));
+    // With --backup, the catalogue has no other.
+    if catalog.query.backup.is_none() {
+        tell!("  newest backup of the cluster: {}", with_age(found.backup.as_ref()));
+    }
     for trouble in &catalog.troubles {
         tell!("  {trouble}");
     }
