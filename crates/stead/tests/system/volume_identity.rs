@@ -91,7 +91,10 @@ fn a_resumed_restore_keeps_the_copy_that_was_chosen_meanwhile() {
     let name = first_run.split_whitespace().find(|word| word.starts_with("undo-")).unwrap();
     cluster.kubectl(&format!("annotate pv {volume} stead.local/restoring={name} stead.local/restore-command=x")).ok();
     cluster.stead(&format!("{adopt} 2>&1")).says("its pods wait for `x`");
-    let second_run = cluster.stead("restore sts/db --yes 2>&1").says("has changed since the interrupted restore");
+    let stopped = cluster.stead("restore sts/db --yes");
+    assert!(stopped.code != 0 && stopped.out.contains("a time that you have given up"), "{stopped}");
+    let agreed = stopped.out.lines().last().unwrap();
+    let second_run = cluster.sh(&format!("{agreed} 2>&1")).says("has changed since the interrupted restore");
     runs_with(cluster, "node-1", "monday");
     let advice = second_run.split('`').find(|text| text.starts_with("stead restore pvc/")).unwrap();
     cluster.sh(&format!("{advice} --yes --data-dir data")).ok();
