@@ -167,7 +167,8 @@ pub fn plan<'a>(points: &[&'a Point], claims: &Claims, is_wanted: &dyn Fn(&str) 
         let mut together: Vec<&Member> = groups.values().flatten().collect();
         together.retain(|member| !member.claim.is_spare && member.is_saved());
         // Replicas that stay are newer than any point, so then each of the others takes its newest.
-        if together.iter().any(|member| !member.is_wanted) {
+        let stays = |group: &Vec<Member>| group.iter().all(|member| !member.is_wanted && !member.claim.is_spare);
+        if together.iter().any(|member| !member.is_wanted) || groups.values().any(stays) {
             together.clear();
         }
         for group in groups.values().filter(|group| group.iter().any(|member| member.is_wanted)) {

@@ -29,15 +29,14 @@ pub fn of(objects: &Snapshot, points: &[Point], claims: &Claims) -> Promises {
         losses.extend(BTreeSet::from_iter(nodes.values()).into_iter().map(|node| (Loss::Machine, Some(node))));
         for (loss, node) in losses {
             let is_lost = |claim: &str| node.is_none_or(|node| nodes[claim] == *node);
+            let is_all_lost = claims.iter().all(|(name, claim)| is_lost(name) || claim.is_spare);
             // An older point that is certain to be left goes before a newer one that may be.
             for (certainty, takes_fragments) in
                 [(Fate::Survives, false), (Fate::Survives, true), (Fate::MaySurvive, true)]
             {
                 let mut left = after(points, loss, certainty);
                 // Without the objects, nobody knows that a scale-down has made one replica the whole set.
-                left.retain(|point| {
-                    takes_fragments || !point.is_fragment || !claims.keys().all(|claim| is_lost(claim))
-                });
+                left.retain(|point| takes_fragments || !point.is_fragment || !is_all_lost);
                 left.retain(|point| claims.keys().any(|claim| point.held.contains_key(claim)));
                 let is_own = |point: &&Point| point.scope == **application;
                 if loss == Loss::Machine && left.iter().any(is_own) && restores_itself(objects, application) {

@@ -58,6 +58,13 @@ fn a_whole_application_comes_from_one_point_and_a_replica_from_its_newest() {
 }
 
 #[test]
+fn a_replica_that_stays_needs_no_backup_to_free_the_others_from_one_point() {
+    let points = [point(1, ALL), point(2, "data-0 wal-0")];
+    let three = claims("db", &format!("{ALL} data-2 wal-2"));
+    assert_eq!(outline(&points, &three, ALL), "data-0@2 data-1@1 wal-0@2 wal-1@1");
+}
+
+#[test]
 fn a_failed_drill_is_the_last_resort_and_damage_is_none() {
     let failed = Point { drill: Some(DrillResult::Failed), ..point(2, ALL) };
     let points = [point(1, ALL), failed, Point { damage: Some("gone".into()), ..point(3, ALL) }];
