@@ -43,6 +43,11 @@ impl Claim {
         self.created <= Some(time) || self.history.origin().is_some_and(|origin| origin.as_second() <= time.as_second())
     }
 
+    /// Whether it has got the data of an earlier claim with its name. It does not know when that one began.
+    pub fn is_heir(&self) -> bool {
+        self.history.origin().is_some_and(|origin| Some(origin) < self.created)
+    }
+
     /// What its user would protect and restore: for the pods of an operator, their outermost owner.
     pub fn whole(&self) -> &Target {
         match self.owners.last() {

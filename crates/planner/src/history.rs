@@ -134,7 +134,7 @@ impl History {
     /// The last moment at which the claim had the copy with this token.
     pub fn last_with(&self, token: &str) -> Option<Timestamp> {
         let restore = self.departures().find(|restore| restore.left.as_deref() == Some(token))?;
-        restore.at.checked_sub(SignedDuration::from_nanos(1)).ok()
+        just_before(restore.at)
     }
 
     /// The tokens of the copies that the claim has left.
@@ -145,6 +145,10 @@ impl History {
     pub fn notes(self, cluster: &str, claim: &str) -> impl Iterator<Item = Note> {
         self.0.into_iter().map(move |restore| Note { cluster: cluster.into(), claim: claim.into(), restore })
     }
+}
+
+pub fn just_before(time: Timestamp) -> Option<Timestamp> {
+    time.checked_sub(SignedDuration::from_nanos(1)).ok()
 }
 
 /// Whether a restore or a choice between copies has since given up the data of this backup.
@@ -257,10 +261,13 @@ impl Histories {
         self.0.iter().filter(|(_, history)| history.gives_up(time)).map(|(claim, _)| claim).collect()
     }
 
-    /// Adds what has happened to the claims of a backup since. The restores of an earlier claim are not theirs.
+    /// Adds what has happened to the claims of a backup since. The restores of an earlier claim are only its heir's.
     pub fn add_to(&self, claims: &mut Claims) {
         for (name, claim) in claims {
             claim.history.0.extend(self.since(name, claim.created));
+            if claim.is_heir() {
+                claim.history.0.extend(self.since(name, None));
+            }
         }
     }
 }

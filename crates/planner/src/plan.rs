@@ -1,9 +1,10 @@
 //! Chooses the restore point of each claim. Restores, recoveries and `stead status` all ask [`plan`].
 //!
 //! Guarantees: the claims of a pod come from one point. Among the points that have most of them, the choice is, in this
-//! order: one whose drill has not failed; one whose data no restore has given up; if the whole application is restored,
-//! one that lacks none of its replicas; the newest. Each newer point that is passed over is named, and so is an
-//! application whose replicas come from different points.
+//! order: one whose drill has not failed; one whose data no restore has given up; one that is surely of the claim's own
+//! data; if the whole application is restored, one that lacks none of its replicas; the newest. The points of an
+//! earlier claim with the same name count only for its heir. Each newer point that is passed over is named, and so is
+//! an application whose replicas come from different points.
 
 #[cfg(test)]
 mod tests;
@@ -189,7 +190,7 @@ struct Member<'a, 'c> {
 
 impl Member<'_, '_> {
     fn is_in(&self, point: &Point) -> bool {
-        point.held.contains_key(self.name) && self.claim.existed_at(point.time)
+        point.held.contains_key(self.name) && (self.claim.existed_at(point.time) || self.claim.is_heir())
     }
 
     fn is_saved(&self) -> bool {
@@ -211,6 +212,7 @@ struct Flaws {
     lacking_of_pod: usize,
     has_failed_drill: bool,
     is_given_up: bool,
+    is_of_earlier_claim: bool,
     is_misdated: bool,
     lacks_replicas: bool,
 }
@@ -222,6 +224,7 @@ impl Flaws {
             lacking_of_pod: group.iter().filter(|member| !member.is_in(point)).count(),
             has_failed_drill: point.has_failed_drill(),
             is_given_up: group.iter().any(|member| member.claim.history.gives_up(point.time)),
+            is_of_earlier_claim: group.iter().any(|member| member.is_in(point) && !member.claim.existed_at(point.time)),
             is_misdated: point.is_misdated,
             lacks_replicas: together.iter().any(|member| point.lacks(member.name)),
         }
@@ -273,7 +276,8 @@ impl<'a> Plan<'a> {
         let chosen = usable.min_by_key(|point| flaws(point));
         for member in group {
             if let Some(point) = chosen.filter(|point| member.is_in(point)) {
-                let doubt = flaws(point).worst().or(match point.held[member.name] {
+                let of_earlier_claim = flaws(point).is_of_earlier_claim.then_some(Doubt::OfEarlierClaim);
+                let doubt = flaws(point).worst().or(of_earlier_claim).or(match point.held[member.name] {
                     Extent::Whole if follows_failed_drill(point, member) => Some(Doubt::AfterFailedDrill),
                     Extent::Whole => (point.drill == Some(DrillResult::Inconclusive)).then_some(Doubt::Suspect),
                     Extent::Partial => Some(Doubt::Partial),
@@ -289,11 +293,7 @@ impl<'a> Plan<'a> {
         for point in points.iter().filter(|point| is_own(point) && is_newer(point)) {
             self.pass_over(point, application, flaws(point).worst().unwrap_or(Doubt::LacksReplicas));
         }
-        // A claim that has got the data of its predecessor goes on with that.
-        let is_heir =
-            wanted().any(|member| member.claim.history.origin().is_some_and(|to| Some(to) < member.claim.created));
-        let goes_on = is_heir && chosen.is_some_and(|point| !flaws(point).is_given_up);
-        if let Some(point) = points.iter().find(|point| !is_own(point)).filter(|_| !goes_on) {
+        if let Some(point) = points.iter().find(|point| !is_own(point)) {
             self.pass_over(point, application, Doubt::OfEarlierClaim);
         }
     }
@@ -334,6 +334,11 @@ impl<'a> Plan<'a> {
     pub fn takes_given_up_data(&self) -> bool {
         self.sources.values().any(|source| matches!(source.doubt, Some(Doubt::Undone | Doubt::UndoneForPeer)))
             || self.splits.iter().any(|split| split.why == Doubt::Undone)
+    }
+
+    /// Whether an heir goes back beyond the data that it has got, where that may be of yet another claim.
+    pub fn takes_earlier_claim(&self) -> bool {
+        self.sources.values().any(|source| source.doubt == Some(Doubt::OfEarlierClaim))
     }
 
     fn pass_over(&mut self, point: &'a Point, application: &Target, why: Doubt) {

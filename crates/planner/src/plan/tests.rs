@@ -118,7 +118,8 @@ fn an_earlier_claim_of_the_name_counts_only_if_it_was_restored() {
     assert_eq!(outline(&points, &one, ALL), "data-0@1 2:Undone");
     assert_eq!(outline(&points[1..], &one, ALL), "data-0@2(Undone)");
     assert_eq!(outline(&[point(0, ALL), point(1, ALL)], &one, ALL), "data-0@1");
-    assert_eq!(outline(&[point(0, ALL), point(2, ALL)], &one, ALL), "data-0@2(Undone) 0:OfEarlierClaim");
+    assert_eq!(outline(&[point(0, ALL), point(2, ALL)], &one, ALL), "data-0@0(OfEarlierClaim) 2:Undone");
+    assert!(plan(&[&point(0, ALL)], &one, &|_| true).takes_earlier_claim());
     assert!(plan(&[&points[1]], &one, &|_| true).takes_given_up_data());
     assert!(!plan(&[&points[0], &points[1]], &one, &|_| true).takes_given_up_data());
 }

@@ -7,7 +7,7 @@ use stead_client::Client;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::identity::{Record, State};
 use stead_planner::claims::name_of;
-use stead_planner::history::{History, RESTORED};
+use stead_planner::history::{History, RESTORED, just_before};
 use stead_planner::target::Target;
 use stead_transfer::saved::volume_key;
 
@@ -72,8 +72,8 @@ pub fn inherited_history(client: Client, claim: &Key, chosen: &Data, chosen_volu
             return Ok(history);
         }
         // A claim that began empty has only backups of its own data to give up.
-        let began_empty = created.filter(|_| history.is_empty());
-        to = last_backup_of(client, claim, chosen, None).or(began_empty);
+        let before_it = created.and_then(just_before).filter(|_| history.is_empty());
+        to = last_backup_of(client, claim, chosen, None).or(before_it);
     }
     Ok(history.with_creation(created).with(notes::change_to(to, notes::token_of(&volume))))
 }
