@@ -5,6 +5,7 @@ pub mod assembly;
 pub mod entry;
 pub mod local;
 pub mod notes;
+mod retained;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -80,8 +81,8 @@ pub struct Catalog {
     successor: Option<Backup>,
     /// The claims that the running cluster has in the target's namespace.
     pub live: Claims,
-    /// For each deleted claim whose volume is retained: the token of that data.
-    retained: BTreeMap<String, String>,
+    /// By the name of their deleted claim.
+    retained: BTreeMap<String, retained::Retained>,
     /// The restores that the places have noted.
     notes: Notes,
     /// A file of such notes that is damaged.

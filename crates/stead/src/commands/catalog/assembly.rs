@@ -12,7 +12,7 @@ use stead_backup_format::manifest::{Gap, Manifest, Volume};
 use stead_backup_restic::{Backup, Member};
 use stead_control::facts::list;
 use stead_control::facts::matching::NEEDS_SOURCE;
-use stead_control::names::{DIRECTORY_PROVISIONER, POD, REPOSITORY, SERVICE, STATEFUL_SET};
+use stead_control::names::{DIRECTORY_PROVISIONER, POD, REPOSITORY, SERVICE, STATEFUL_SET, VOLUME};
 use stead_control::resumption;
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
@@ -208,6 +208,7 @@ impl<'a> Assembly<'a> {
 
     pub fn remarks(&self) -> Vec<String> {
         let mut remarks = self.catalog.remarks(&self.plan);
+        remarks.extend(self.remarks_on_retained());
         for node in &self.later_nodes {
             remarks.push(format!("node {node} joined after the backup, and may have newer data"));
         }
@@ -219,6 +220,18 @@ impl<'a> Assembly<'a> {
                 "no registry and no backup has {}: use `stead image load` where a machine lacks it",
                 images.join(", ")
             ));
+        }
+        remarks
+    }
+
+    /// A restore of the whole cluster brings back the retained volumes of its base.
+    fn remarks_on_retained(&self) -> Vec<String> {
+        let volumes = self.contents.objects.iter().filter(|(key, _)| key.kind == VOLUME && self.is_store());
+        let of_base = super::retained::by_claim(volumes.map(|(_, volume)| volume));
+        let mut remarks = Vec::new();
+        for (name, claim) in &self.claims {
+            let retained = self.catalog.retained.get(name).or(of_base.get(name));
+            remarks.extend(retained.and_then(|retained| retained.remark(name, &claim.history)));
         }
         remarks
     }
@@ -383,7 +396,7 @@ impl<'a> Assembly<'a> {
         }
         let mut history = self.claims[name].history.clone();
         if !is_store {
-            let left = self.catalog.retained.get(name).cloned();
+            let left = self.catalog.retained.get(name).map(|retained| retained.token.clone());
             history = history.with(Restore { to: point.time, at: stead_io::clock::now(), left });
         }
         if !history.is_empty() {

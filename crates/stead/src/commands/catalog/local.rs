@@ -24,8 +24,8 @@ use stead_transfer::manifest::Manifest;
 use stead_transfer::protocol::SetRecord;
 use stead_transfer::saved::Saved;
 
-use super::Catalog;
 use super::entry::{Entry, Holder};
+use super::{Catalog, retained};
 
 /// On the snapshots of an undo: the status of the claim's custom resource.
 pub const OWNER_STATUS: &str = "stead.local/owner-status";
@@ -62,27 +62,13 @@ pub fn read(client: Client, namespace: &str, kinds: &[KindName]) -> Result<Objec
     Ok(objects)
 }
 
-/// Of several retained volumes of one claim, the youngest counts.
-fn retained_tokens(client: Client) -> Result<BTreeMap<String, String>> {
-    let mut volumes = client.objects(VOLUME, "")?;
-    volumes.retain(|volume| volume["status"]["phase"] == "Released");
-    volumes.sort_by_key(|volume| volume["metadata"]["creationTimestamp"].to_string());
-    let mut tokens = BTreeMap::new();
-    for volume in &volumes {
-        let claim = |field: &str| volume["spec"]["claimRef"][field].as_str().unwrap_or_default();
-        let name = format!("{}/{}", claim("namespace"), claim("name"));
-        tokens.extend(super::notes::token_of(volume).map(|token| (name, token)));
-    }
-    Ok(tokens)
-}
-
 impl Catalog {
     /// Adds the findings of checks, and the results of drills that have not reached their repository yet.
     pub fn add_findings(&mut self, client: Client) -> Result<()> {
         self.add_notes_in(client.data_dir)?;
         let namespace = &self.query.target.namespace;
         self.live = claims_in(&read(client, namespace, &KINDS)?);
-        self.retained = retained_tokens(client)?;
+        self.retained = retained::by_claim(read(client, "", &[VOLUME])?.values());
         let backups = read(client, namespace, &[SET_BACKUP])?;
         add_failed_drills(&backups, &mut self.entries);
         let statuses = Vec::from_iter(backups.values().map(BackupStatus::of_value));

@@ -154,7 +154,10 @@ fn emptied(claim: &Value) -> Option<String> {
     let time: Timestamp = annotations[EMPTIED].as_str()?.parse().ok()?;
     let is_recent = stead_io::clock::now().duration_since(time) < SignedDuration::from_hours(24);
     (is_recent && annotations[RESTORED].is_null()).then(|| {
-        format!("has started empty at {time:.0}, in the place of a deleted claim; `stead backups` lists what that had")
+        format!(
+            "has started empty at {time:.0}, in the place of a deleted claim; `stead backups` lists what that had, and \
+             `stead volume list` its volume, if that was retained"
+        )
     })
 }
 
