@@ -141,10 +141,7 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
         let notes = [
             (chosen.values().flatten().any(|one| std::ptr::eq(*one, entry)), "a restore takes it"),
             (point.form == Form::Undo, "what a restore has replaced"),
-            (
-                !point.scope.is_cluster() && claims.map(|(claim, created)| (claim, *created)).any(is_replaced),
-                "of an earlier claim",
-            ),
+            (!point.scope.is_cluster() && saved_claims(entry).into_iter().any(is_replaced), "of an earlier claim"),
             (is_given_up, "has data that was given up"),
             (lacks_volumes, "lacks volumes"),
             (point.damage.is_some(), "cannot be read"),
@@ -166,14 +163,22 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
     rows
 }
 
+/// The claims whose data a backup has, each with its creation time.
+fn saved_claims(entry: &Entry) -> Vec<(&String, jiff::Timestamp)> {
+    if let Some(backup) = entry.listing() {
+        return backup.claims.iter().map(|(name, created)| (name, *created)).collect();
+    }
+    entry.point.held.keys().filter_map(|name| Some((name, entry.point.claims.get(name)?.created?))).collect()
+}
+
 /// The names and creation times of today's claims, and of the earlier claims whose data they have got.
 fn own_claims(catalog: &Catalog) -> BTreeSet<(&String, jiff::Timestamp)> {
     let mut own = BTreeSet::new();
-    for backup in catalog.entries.iter().filter_map(Entry::listing) {
-        for (name, created) in &backup.claims {
-            if catalog.live.get(name).is_some_and(|live| live.created == Some(*created) || live.existed_at(backup.time))
-            {
-                own.insert((name, *created));
+    for entry in &catalog.entries {
+        for (name, created) in saved_claims(entry) {
+            let Some(live) = catalog.live.get(name) else { continue };
+            if live.created == Some(created) || live.existed_at(entry.point.time) {
+                own.insert((name, created));
             }
         }
     }
