@@ -7,11 +7,11 @@ use anyhow::{Context, Result, ensure};
 use stead_cli::flags::Recover;
 use stead_client::Client;
 use stead_planner::claims::{Claims, key_of};
-use stead_planner::plan::plan;
+use stead_planner::plan::{Plan, Source, plan};
 use stead_recovery::findings::{Findings, Saved, Volume, VolumeKind};
 
 use super::objects::Objects;
-use crate::commands::catalog::entry::Entry;
+use crate::commands::catalog::entry::{Entry, Holder};
 use crate::commands::catalog::{Catalog, Query};
 
 pub fn open(asked: &Recover, objects: &Objects, scratch: &Path) -> Result<Catalog> {
@@ -65,8 +65,15 @@ pub fn saved(entry: &Entry) -> Saved {
     Saved { place: entry.place(), id: entry.listing().map(|backup| backup.id.clone()), time: entry.point.time }
 }
 
-/// Gives the volumes of these claims their backups, and adds the remarks on that choice.
-pub fn choose(catalog: &mut Catalog, objects: &Objects, found: &mut Findings, lost: &BTreeSet<String>) -> Result<()> {
+/// Gives the volumes of these claims their backups, and adds the remarks on that choice. `remains` has the nodes
+/// that are not lost.
+pub fn choose(
+    catalog: &mut Catalog,
+    objects: &Objects,
+    found: &mut Findings,
+    lost: &BTreeSet<String>,
+    remains: &BTreeSet<String>,
+) -> Result<()> {
     if lost.is_empty() {
         return Ok(());
     }
@@ -115,8 +122,45 @@ pub fn choose(catalog: &mut Catalog, objects: &Objects, found: &mut Findings, lo
             ));
         }
     }
+    if objects.is_live {
+        remarks.extend(remarks_on_local_backups(catalog, &chosen, lost, remains)?);
+    }
     remarks.dedup();
     found.remarks.extend(remarks);
     found.risk = catalog.risk(&chosen);
     Ok(())
+}
+
+/// A recovery takes no snapshot, which is usually lost with its volume. One that is left may be the best there is.
+fn remarks_on_local_backups(
+    catalog: &Catalog,
+    chosen: &Plan,
+    lost: &BTreeSet<String>,
+    remains: &BTreeSet<String>,
+) -> Result<Vec<String>> {
+    let mut local = Catalog::new(Query { backup: None, ..catalog.query.clone() });
+    local.live.clone_from(&catalog.live);
+    local.add_local(Client::new(&catalog.query.data_dir))?;
+    // Of a backup whose volumes were on several nodes, a part may be left.
+    for Entry { point, holder, .. } in &mut local.entries {
+        let Holder::Snapshots(all) = holder else { continue };
+        point.held.retain(|claim, _| all.of_claims.get(claim).is_some_and(|one| remains.contains(&one.node)));
+    }
+    let mut remarks = Vec::new();
+    for (claim, source) in plan(&local.points(), &local.live, &|claim| lost.contains(claim)).sources {
+        let point = source.point;
+        let Holder::Snapshots(snapshots) = &local.entry_of(point).holder else { continue };
+        let node = &snapshots.of_claims[&claim].node;
+        let is_worse =
+            |taken: &Source| source.doubt.is_none() && (taken.doubt.is_some() || taken.point.time < point.time);
+        if lost.contains(&claim) && chosen.sources.get(&claim).is_none_or(is_worse) {
+            let key = key_of(&claim);
+            remarks.push(format!(
+                "node {node} may still have {point} of claim {claim}, of {:.0}. To take it, delete the claim and its pod if \
+                 their node is lost, and run `stead restore pvc/{} -n {} --backup {}`",
+                point.time, key.name, key.namespace, point.id
+            ));
+        }
+    }
+    Ok(remarks)
 }

@@ -1,5 +1,6 @@
 //! Gathers what is left: the state of this machine, the other machines, the volumes and the backups.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::Result;
@@ -68,10 +69,11 @@ impl Look {
         let is_of_cluster = |entry: &&Entry| entry.point.scope.is_cluster() && entry.point.damage.is_none();
         found.backup = catalog.entries.iter().find(is_of_cluster).map(backups::saved);
         found.unreadable.clone_from(&catalog.unreadable);
-        let remains = |node: &str| found.machines.iter().any(|one| one.name == node && !wishes.counts_as_lost(one));
-        let lost = found.volumes.iter().filter(|volume| volume.is_missing || !remains(&volume.node));
+        let remains = found.machines.iter().filter(|machine| !wishes.counts_as_lost(machine));
+        let remains = BTreeSet::from_iter(remains.map(|machine| machine.name.clone()));
+        let lost = found.volumes.iter().filter(|volume| volume.is_missing || !remains.contains(&volume.node));
         let lost = lost.map(|volume| volume.claim.clone()).collect();
-        backups::choose(&mut catalog, &objects, &mut found, &lost)?;
+        backups::choose(&mut catalog, &objects, &mut found, &lost, &remains)?;
         if found.here == Here::Works && asked.backup.is_none() {
             doubt_backups(&mut found, wishes, &listed);
         }
