@@ -126,6 +126,7 @@ mod upgrades;
 mod users;
 mod volume_disk;
 mod volume_files;
+mod volume_heirs;
 mod volume_identity;
 mod volume_moves;
 mod volumes;
