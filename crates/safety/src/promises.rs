@@ -6,7 +6,7 @@ use stead_control::facts::volume::volume_name;
 use stead_control::names::{STATEFUL_SET, VOLUME};
 use stead_kinds::statefulset::options::{LostVolume, Options};
 use stead_planner::claims::{Claim, Claims, key_of};
-use stead_planner::plan::{Source, after, plan};
+use stead_planner::plan::{Doubt, Source, after, plan};
 use stead_planner::point::{Fate, Loss, Place, Point};
 use stead_planner::target::{SET, Target};
 use stead_store::Snapshot;
@@ -51,6 +51,9 @@ pub fn of(objects: &Snapshot, points: &[Point], claims: &Claims) -> Promises {
             }
         }
     }
+    for verdicts in promises.values_mut() {
+        verdicts.sort_by_key(|verdict| verdict.outcome == Outcome::Lost);
+    }
     promises
 }
 
@@ -84,10 +87,17 @@ fn verdict(loss: Loss, Source { point, doubt }: Source, name: &str, claim: &Clai
         Loss::Namespace => (Hazard::Delete, format!("stead restore {}", target.arguments())),
     };
     let is_certain = doubt.is_none() && point.place.fate(loss) == Fate::Survives;
+    // Such a backup may have nothing of today's data, so its age says nothing of the loss.
+    let is_given_up = doubt == Some(Doubt::Undone);
+    let outcome = match is_certain {
+        true => Outcome::FromCopy,
+        false if is_given_up => Outcome::Lost,
+        false => Outcome::Depends,
+    };
     Verdict {
         hazard,
-        outcome: if is_certain { Outcome::FromCopy } else { Outcome::Depends },
-        as_of: Some(point.time).filter(|_| !point.is_misdated),
+        outcome,
+        as_of: Some(point.time).filter(|_| !point.is_misdated && !is_given_up),
         why: doubt.map_or_else(|| format!("{point}{condition}"), |doubt| format!("{point}, {doubt}")),
         command: Some(command),
     }

@@ -57,7 +57,8 @@ fn a_diverged_copy_is_a_problem_until_it_is_dismissed_or_taken() {
     cluster.stead("backup sts/db").ok();
     cluster.stead(&adopt).ok();
     runs_with(cluster, "node-1", "friday");
-    cluster.stead("status").says("data that you have since given up");
+    cluster.stead("status").says("does not survive a lost machine, a lost site, a mistaken delete");
+    cluster.stead("status -o json").says("data that you have since given up");
     assert!(!cluster.stead("volume list -o json").ok().contains(r#""lastBackup": ""#));
     cluster.stead("backup sts/db").ok();
     cluster.eventually("stead status --check --data-dir data");
