@@ -20,6 +20,9 @@ use crate::claims::{Claim, Claims, part_of};
 use crate::point::{Extent, Fate, Form, Loss, Point};
 use crate::target::{SET, Target};
 
+/// A plan names the last backup of so many earlier claims with one name.
+const EARLIER_CLAIMS_NAMED_MAX: usize = 3;
+
 #[derive(Debug, Default)]
 pub struct Plan<'a> {
     /// By claim. It also has the claims that are intact, but share a pod with one that is restored.
@@ -293,8 +296,13 @@ impl<'a> Plan<'a> {
         for point in points.iter().filter(|point| is_own(point) && is_newer(point)) {
             self.pass_over(point, application, flaws(point).worst().unwrap_or(Doubt::LacksReplicas));
         }
-        if let Some(point) = points.iter().find(|point| !is_own(point)) {
-            self.pass_over(point, application, Doubt::OfEarlierClaim);
+        // After two accidents in a row, the last claim before this one was empty, too.
+        let mut creations = BTreeSet::new();
+        let creation = |point: &Point| wanted().find_map(|member| point.claims.get(member.name)?.created);
+        for point in points.iter().filter(|point| !is_own(point)) {
+            if creations.len() < EARLIER_CLAIMS_NAMED_MAX && creations.insert(creation(point)) {
+                self.pass_over(point, application, Doubt::OfEarlierClaim);
+            }
         }
     }
 

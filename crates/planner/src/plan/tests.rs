@@ -108,6 +108,18 @@ fn a_date_in_the_future_is_not_the_newest() {
 }
 
 #[test]
+fn the_last_backup_of_each_earlier_claim_is_named() {
+    let created_at = |second| {
+        let mut one = claims("db", "data-0");
+        one.get_mut("data-0").unwrap().created = Some(at(second));
+        one
+    };
+    let points = [(1, 0), (2, 0), (4, 3), (6, 5)]
+        .map(|(second, created)| Point { claims: created_at(created), ..point(second, ALL) });
+    assert_eq!(outline(&points, &created_at(5), ALL), "data-0@6 4:OfEarlierClaim 2:OfEarlierClaim");
+}
+
+#[test]
 fn an_earlier_claim_of_the_name_counts_only_if_it_was_restored() {
     let points = [point(1, ALL), point(2, ALL)];
     let mut one = claims("db", "data-0");

@@ -81,8 +81,7 @@ pub struct Catalog {
     successor: Option<Backup>,
     /// The claims that the running cluster has in the target's namespace.
     pub live: Claims,
-    /// By the name of their deleted claim.
-    retained: BTreeMap<String, retained::Retained>,
+    retained: retained::ByClaim,
     /// The restores that the places have noted.
     notes: Notes,
     /// A file of such notes that is damaged.

@@ -227,11 +227,15 @@ impl<'a> Assembly<'a> {
     /// A restore of the whole cluster brings back the retained volumes of its base.
     fn remarks_on_retained(&self) -> Vec<String> {
         let volumes = self.contents.objects.iter().filter(|(key, _)| key.kind == VOLUME && self.is_store());
-        let of_base = super::retained::by_claim(volumes.map(|(_, volume)| volume));
+        let is_saved = |volume: &Value| {
+            let saved = volume["metadata"]["name"].as_str().and_then(|name| self.contents.manifest.find(name));
+            saved.is_some_and(|saved| saved.member.is_some())
+        };
+        let of_base = super::retained::by_claim(volumes.map(|(_, volume)| volume), is_saved);
         let mut remarks = Vec::new();
         for (name, claim) in &self.claims {
             let retained = self.catalog.retained.get(name).or(of_base.get(name));
-            remarks.extend(retained.and_then(|retained| retained.remark(name, &claim.history)));
+            remarks.extend(retained.into_iter().flatten().filter_map(|one| one.remark(name, &claim.history)));
         }
         remarks
     }
@@ -396,7 +400,7 @@ impl<'a> Assembly<'a> {
         }
         let mut history = self.claims[name].history.clone();
         if !is_store {
-            let left = self.catalog.retained.get(name).map(|retained| retained.token.clone());
+            let left = self.catalog.retained.get(name).and_then(|all| Some(all.last()?.token.clone()));
             history = history.with(Restore { to: point.time, at: stead_io::clock::now(), left });
         }
         if !history.is_empty() {

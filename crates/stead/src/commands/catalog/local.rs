@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use stead_api::{Key, KindName};
 use stead_client::Client;
 use stead_control::facts::backup::{HOOKS_ONLY, MANAGED_BY, RETAINED_ID};
-use stead_control::names::{POD, REPOSITORY, SET_BACKUP, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME};
+use stead_control::names::{NODE, POD, REPOSITORY, SET_BACKUP, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME};
 use stead_control::{configuration, retained_backup};
 use stead_json::{Value, json};
 use stead_kinds::statefulset::addresses::POD_ADDRESSES;
@@ -22,7 +22,7 @@ use stead_planner::selection::{Objects, controller};
 use stead_planner::{coordination, target};
 use stead_transfer::manifest::Manifest;
 use stead_transfer::protocol::SetRecord;
-use stead_transfer::saved::Saved;
+use stead_transfer::saved::{Saved, node_of};
 
 use super::entry::{Entry, Holder};
 use super::{Catalog, retained};
@@ -68,7 +68,10 @@ impl Catalog {
         self.add_notes_in(client.data_dir)?;
         let namespace = &self.query.target.namespace;
         self.live = claims_in(&read(client, namespace, &KINDS)?);
-        self.retained = retained::by_claim(read(client, "", &[VOLUME])?.values());
+        let nodes = read(client, "", &[NODE])?;
+        let has_node =
+            |volume: &Value| node_of(volume).is_some_and(|node| nodes.contains_key(&Key::new(NODE, "", node)));
+        self.retained = retained::by_claim(read(client, "", &[VOLUME])?.values(), has_node);
         let backups = read(client, namespace, &[SET_BACKUP])?;
         add_failed_drills(&backups, &mut self.entries);
         let statuses = Vec::from_iter(backups.values().map(BackupStatus::of_value));
