@@ -296,7 +296,7 @@ impl<'a> Planner<'a> {
                 self.found.unreadable.join(" and ")
             ),
             (_, None, None) => format!(
-                "is in no backup that was found, so its pods wait: {get_it_back}, {NAME_A_BACKUP}, \
+                "is in no backup that was found in a repository or an archive, so its pods wait: {get_it_back}, {NAME_A_BACKUP}, \
                  or delete the claim and its pod to start EMPTY"
             ),
             (_, None, Some(backup)) => match self.heir_of(node, backup) {

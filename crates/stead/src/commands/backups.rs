@@ -8,7 +8,7 @@ use stead_backup_format::archive::manifest_of;
 use stead_cli::flags::Backups;
 use stead_client::Client;
 use stead_kinds::stead::drill::DrillResult;
-use stead_planner::claims::part_of;
+use stead_planner::claims::{key_of, part_of};
 use stead_planner::point::Form;
 use stead_planner::target::Target;
 use stead_transfer::protocol::{Answer, Order};
@@ -137,7 +137,9 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
         let claims = entry.listing().into_iter().flat_map(|backup| &backup.claims);
         let is_held =
             |claim: &&String| point.held.contains_key(*claim) || claims.clone().any(|(name, _)| name == *claim);
-        let is_given_up = point.form != Form::Undo && histories.given_up_at(point.time).iter().any(is_held);
+        let mut given_up = histories.given_up_at(point.time);
+        given_up.retain(|claim| target.is_cluster() || *key_of(claim).namespace == *target.namespace);
+        let is_given_up = point.form != Form::Undo && given_up.iter().any(is_held);
         let notes = [
             (chosen.values().flatten().any(|one| std::ptr::eq(*one, entry)), "a restore takes it"),
             (point.form == Form::Undo, "what a restore has replaced"),
