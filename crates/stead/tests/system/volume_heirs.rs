@@ -117,7 +117,13 @@ fn a_recovery_prefers_the_data_before_a_restored_local_backup_to_an_empty_claim(
     let plan = agree(cluster, "recover --onto node-0 --yes");
     runs_with(cluster, "node-0", "monday");
     let advice = plan.split('`').find(|text| text.starts_with("stead restore pvc/")).unwrap();
-    cluster.sh(&format!("{advice} --yes --data-dir data")).ok();
+    cluster.sh(&format!("{advice} --yes --data-dir data")).says("To undo this");
+    runs_with(cluster, "node-0", "tuesday");
+
+    cluster.sh(&format!("stead down --data-dir data && rm -r data/nodes/node-0/volumes/{volume}")).ok();
+    cluster.start("").ok();
+    cluster.eventually("stead recover --dry-run --data-dir data | grep 'restore claim'");
+    assert!(!cluster.sh(&format!("{advice} --yes --data-dir data")).ok().contains("To undo this"));
     runs_with(cluster, "node-0", "tuesday");
 }
 

@@ -59,7 +59,7 @@ pub fn run(asked: &Restore, target: Target) -> Result<()> {
     let left_out = Vec::from_iter(work.claims_left_out()).join(", ");
     let exception = if left_out.is_empty() { String::new() } else { format!(", EXCEPT for {left_out}") };
     tell!("{target} has its data back{exception}, and its pods are starting; `stead status{place}` shows them.");
-    if let Some(undo) = work.in_place.undo.as_ref().filter(|_| !work.existing.is_empty()) {
+    if let Some(undo) = work.in_place.undo.as_ref().filter(|_| work.in_place.replaces_any_files()) {
         tell!("To undo this:       stead restore {} --backup {undo}{place}", target.arguments());
         tell!(
             "To free that room:  kubectl -n {} delete volumesnapshots -l {}={undo}",

@@ -120,6 +120,10 @@ impl<'a> InPlace<'a> {
         Ok(work)
     }
 
+    pub fn replaces_any_files(&self) -> bool {
+        self.claims.iter().any(|(receiver, _)| has_files(&receiver.volume))
+    }
+
     /// The command of an interrupted restore of these claims.
     pub fn interrupted(&self) -> Option<&str> {
         self.claims
@@ -249,8 +253,7 @@ impl<'a> InPlace<'a> {
         let mut all = Vec::new();
         let Some(name) = &self.undo else { return Ok(all) };
         for (Receiver { claim, volume, volume_key, .. }, _) in &self.claims {
-            // A volume whose directory is missing has no files to keep.
-            if !volume["metadata"]["annotations"][DIRECTORY_ERROR].is_null() {
+            if !has_files(volume) {
                 continue;
             }
             let undo = Undo { name, claim, data: data_in(&self.client.object(volume_key)?.unwrap_or_default()) };
@@ -293,6 +296,11 @@ impl<'a> InPlace<'a> {
         })
         .context("today's files cannot be kept; `stead restore --no-undo` gives them up")
     }
+}
+
+/// A volume whose directory is missing has no files to keep.
+fn has_files(volume: &Value) -> bool {
+    volume["metadata"]["annotations"][DIRECTORY_ERROR].is_null()
 }
 
 fn mark_of(volume: &Value) -> Option<&str> {
