@@ -65,16 +65,18 @@ fn an_adopted_volume_gets_its_backups_back_from_the_empty_claim_that_followed_it
         .kubectl(&format!(r#"patch pv {first} -p '{{"spec": {{"persistentVolumeReclaimPolicy": "Retain"}}}}'"#))
         .ok();
     cluster.stead("backup sts/db --to disk").ok();
+    cluster.sh("kubectl exec db-0 -- sh -c 'echo tuesday > /data/day'").ok();
+    cluster.stead("backup sts/db").ok();
     empty_database(cluster);
     cluster.stead("backup sts/db --to disk").ok();
     let advice = format!("`stead volume adopt {first}` uses it");
     cluster.stead("restore sts/db --dry-run").says(&advice);
     cluster.stead("backup --to disk").ok();
     cluster.stead(&format!("volume adopt {first} --yes")).ok();
-    runs_with(cluster, "node-0", "monday");
+    runs_with(cluster, "node-0", "tuesday");
     cluster.sh("RESTIC_PASSWORD=x stead recover --from local:$PWD/restic --dry-run --data-dir new").says(&advice);
     assert!(!cluster.stead("restore sts/db --yes").says("also has the newer").contains("stead volume adopt"));
-    runs_with(cluster, "node-0", "monday");
+    runs_with(cluster, "node-0", "tuesday");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! What an adoption adds to the history of a claim, which tells the backups of the chosen data from all others.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Result, ensure};
 use jiff::Timestamp;
 use stead_api::Key;
@@ -8,6 +10,7 @@ use stead_json::{Value, json};
 use stead_kinds::persistentvolume::identity::{Record, State};
 use stead_planner::claims::name_of;
 use stead_planner::history::{History, RESTORED, just_before};
+use stead_planner::point::Form;
 use stead_planner::target::Target;
 use stead_transfer::saved::volume_key;
 
@@ -103,11 +106,17 @@ fn search_backups(client: Client, claim: &Key, data: &Data, after: Option<Timest
         ..Query::default()
     };
     let mut catalog = backups::open(query.clone(), None)?;
+    // Local backups record no token. A retained volume has the data of all that its claim has had since one with it.
+    let mut last_local_by_creation = BTreeMap::new();
     for entry in catalog.entries.iter_mut().filter(|entry| Some(entry.point.time) > after).take(RECORDS_MAX) {
         read_or_mark(entry, &query)?;
+        let created = entry.point.claims.get(&name_of(claim)).and_then(|saved| saved.created);
+        if entry.is_local() && entry.point.form == Form::Backup && data.kind == Kind::Retained && !data.is_given_up {
+            last_local_by_creation.entry(created).or_insert(entry.point.time);
+        }
         let volume = entry.saved.as_ref().and_then(|saved| saved.objects.get(&volume_key(saved.objects.get(claim)?)));
         if volume.and_then(notes::token_of).as_ref() == Some(&data.token) {
-            return Ok(Some(entry.point.time));
+            return Ok(Some(last_local_by_creation.remove(&created).unwrap_or(entry.point.time)));
         }
     }
     ensure!(catalog.troubles.is_empty(), "{}", catalog.troubles.join("; "));
