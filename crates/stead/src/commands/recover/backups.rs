@@ -123,7 +123,9 @@ pub fn choose(
         }
     }
     if objects.is_live {
-        remarks.extend(remarks_on_local_backups(catalog, &chosen, lost, remains)?);
+        // Tenants write these objects, and must not be able to stop a recovery.
+        let local = remarks_on_local_backups(catalog, &chosen, lost, remains);
+        remarks.extend(local.unwrap_or_else(|error| vec![format!("the local backups cannot be listed: {error:#}")]));
     }
     remarks.dedup();
     found.remarks.extend(remarks);
