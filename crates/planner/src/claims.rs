@@ -35,6 +35,8 @@ pub struct Claim {
     pub is_spare: bool,
     pub created: Option<Timestamp>,
     pub history: History,
+    /// For an heir: the restores of all claims with its name. They do not tell which of those had its data.
+    pub of_namesakes: History,
 }
 
 impl Claim {
@@ -46,6 +48,11 @@ impl Claim {
     /// Whether it has got the data of an earlier claim with its name. It does not know when that one began.
     pub fn is_heir(&self) -> bool {
         self.history.origin().is_some_and(|origin| Some(origin) < self.created)
+    }
+
+    /// Whether the data of this time was given up, by this claim or by one before it.
+    pub fn gives_up(&self, time: Timestamp) -> bool {
+        self.history.gives_up(time) || !self.existed_at(time) && self.of_namesakes.gives_up(time)
     }
 
     /// What its user would protect and restore: for the pods of an operator, their outermost owner.
@@ -222,6 +229,7 @@ impl Search<'_> {
             is_spare: is_spare || is_excluded,
             created: meta["creationTimestamp"].as_str().and_then(|text| text.parse().ok()),
             history: History::of(claim),
+            of_namesakes: History::default(),
         };
         self.found.insert(name, claim);
     }

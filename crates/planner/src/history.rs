@@ -266,7 +266,8 @@ impl Histories {
         for (name, claim) in claims {
             claim.history.0.extend(self.since(name, claim.created));
             if claim.is_heir() {
-                claim.history.0.extend(self.since(name, None));
+                claim.of_namesakes = claim.history.clone();
+                claim.of_namesakes.0.extend(self.since(name, None));
             }
         }
     }

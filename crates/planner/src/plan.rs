@@ -31,6 +31,10 @@ pub struct Plan<'a> {
     pub lost: BTreeSet<String>,
     pub passed_over: Vec<PassedOver<'a>>,
     pub splits: Vec<Split<'a>>,
+    /// Whether an heir goes back beyond the data that it has got, where that may be of yet another claim.
+    pub takes_earlier_claim: bool,
+    /// A source names only its worst doubt, which may be another.
+    has_given_up_source: bool,
 }
 
 /// A point from which a whole application is restored, except for a replica that goes back further.
@@ -226,7 +230,7 @@ impl Flaws {
             is_damaged: group.iter().any(|member| point.is_damaged_for(member.name)),
             lacking_of_pod: group.iter().filter(|member| !member.is_in(point)).count(),
             has_failed_drill: point.has_failed_drill(),
-            is_given_up: group.iter().any(|member| member.claim.history.gives_up(point.time)),
+            is_given_up: group.iter().any(|member| member.claim.gives_up(point.time)),
             is_of_earlier_claim: group.iter().any(|member| member.is_in(point) && !member.claim.existed_at(point.time)),
             is_misdated: point.is_misdated,
             lacks_replicas: together.iter().any(|member| point.lacks(member.name)),
@@ -277,6 +281,10 @@ impl<'a> Plan<'a> {
         let is_own = |point: &Point| wanted().any(|member| member.is_in(point));
         let usable = points.iter().copied().filter(|point| !flaws(point).is_damaged && is_own(point));
         let chosen = usable.min_by_key(|point| flaws(point));
+        if let Some(Flaws { is_given_up, is_of_earlier_claim, .. }) = chosen.map(flaws) {
+            self.has_given_up_source |= is_given_up;
+            self.takes_earlier_claim |= is_of_earlier_claim;
+        }
         for member in group {
             if let Some(point) = chosen.filter(|point| member.is_in(point)) {
                 let of_earlier_claim = flaws(point).is_of_earlier_claim.then_some(Doubt::OfEarlierClaim);
@@ -340,13 +348,9 @@ impl<'a> Plan<'a> {
     /// Whether a replica gets data of a time that its owner has given up, for it or for another. That may be all there
     /// is, or right for a shard, but a person has to agree.
     pub fn takes_given_up_data(&self) -> bool {
-        self.sources.values().any(|source| matches!(source.doubt, Some(Doubt::Undone | Doubt::UndoneForPeer)))
+        self.has_given_up_source
+            || self.sources.values().any(|source| source.doubt == Some(Doubt::UndoneForPeer))
             || self.splits.iter().any(|split| split.why == Doubt::Undone)
-    }
-
-    /// Whether an heir goes back beyond the data that it has got, where that may be of yet another claim.
-    pub fn takes_earlier_claim(&self) -> bool {
-        self.sources.values().any(|source| source.doubt == Some(Doubt::OfEarlierClaim))
     }
 
     fn pass_over(&mut self, point: &'a Point, application: &Target, why: Doubt) {

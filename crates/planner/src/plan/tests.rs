@@ -120,6 +120,16 @@ fn the_last_backup_of_each_earlier_claim_is_named() {
 }
 
 #[test]
+fn the_restores_of_earlier_claims_give_up_backups_and_prove_none_to_be_the_heirs() {
+    let restore = |to, when| Restore { to: at(to), at: at(when), left: None };
+    let noted = History::default().with(restore(1, 3)).with(restore(6, 9));
+    let mut one = claims("db", "data-0");
+    one.get_mut("data-0").unwrap().created = Some(at(8));
+    crate::history::Histories::default().with_own(&noted.notes("", "data-0").collect()).add_to(&mut one);
+    assert_eq!(outline(&[point(1, ALL), point(2, ALL)], &one, ALL), "data-0@1(OfEarlierClaim) 2:Undone");
+}
+
+#[test]
 fn an_earlier_claim_of_the_name_counts_only_if_it_was_restored() {
     let points = [point(1, ALL), point(2, ALL)];
     let mut one = claims("db", "data-0");
@@ -131,7 +141,10 @@ fn an_earlier_claim_of_the_name_counts_only_if_it_was_restored() {
     assert_eq!(outline(&points[1..], &one, ALL), "data-0@2(Undone)");
     assert_eq!(outline(&[point(0, ALL), point(1, ALL)], &one, ALL), "data-0@1");
     assert_eq!(outline(&[point(0, ALL), point(2, ALL)], &one, ALL), "data-0@0(OfEarlierClaim) 2:Undone");
-    assert!(plan(&[&point(0, ALL)], &one, &|_| true).takes_earlier_claim());
+    assert!(plan(&[&point(0, ALL)], &one, &|_| true).takes_earlier_claim);
+    let failed = |second| Point { drill: Some(DrillResult::Failed), ..point(second, ALL) };
+    assert!(plan(&[&failed(0)], &one, &|_| true).takes_earlier_claim);
+    assert!(plan(&[&failed(2)], &one, &|_| true).takes_given_up_data());
     assert!(plan(&[&points[1]], &one, &|_| true).takes_given_up_data());
     assert!(!plan(&[&points[0], &points[1]], &one, &|_| true).takes_given_up_data());
 }

@@ -100,7 +100,7 @@ impl Catalog {
             None
         } else if plan.takes_given_up_data() {
             Some("a replica would get data of a time that you have given up")
-        } else if plan.takes_earlier_claim() {
+        } else if plan.takes_earlier_claim {
             Some("a backup is from before its claim was made anew")
         } else if self.successor.is_some() {
             Some("the cluster that has replaced this one has newer backups")
