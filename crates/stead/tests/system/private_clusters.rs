@@ -79,7 +79,7 @@ fn a_reset_takes_objects_and_volumes_back() {
     let written = fill(cluster, "db-0", 1);
     // A node that starts anew would not give it this address by chance.
     cluster.kubectl("delete pod db-2").ok();
-    sets::complete(cluster, "db");
+    sets::ready(cluster, "db");
     let addresses = sets::of_pods(cluster, "db", "status.podIP");
     cluster.stead("checkpoint seeded").ok();
     assert!(cluster.stead("checkpoint seeded").fails().contains("--delete"));

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::sets::{cluster, complete, manifest, of_pods, refused, roll_out, take_log};
+use crate::sets::{cluster, complete, manifest, of_pods, ready, refused, roll_out, take_log};
 
 #[test]
 fn x06_x07_a_middle_member_goes_and_ordinals_differ() {
@@ -84,7 +84,7 @@ fn a_restore_gives_back_the_addresses_that_are_free() {
     cluster.kubectl("create service clusterip db --tcp=80").ok();
     roll_out(cluster, &set);
     let addresses = || {
-        complete(cluster, "db");
+        ready(cluster, "db");
         of_pods(cluster, "db", "status.podIP")
     };
     let reserve = |ip: &str, pod: &str| {

@@ -45,6 +45,14 @@ pub fn complete(cluster: &Cluster, name: &str) {
     cluster.wait(&format!("sts/{name}"), "condition=RolloutComplete");
 }
 
+/// Waits until each replica has a ready pod. [`complete`] does not, after pods of a complete set were deleted.
+#[track_caller]
+pub fn ready(cluster: &Cluster, name: &str) {
+    let replicas = cluster.value(&format!("sts {name}"), "{.spec.replicas}");
+    let count = format!("kubectl get pods -l app={name} --no-headers | grep -c ' 1/1 *Running '");
+    cluster.eventually(&format!("[ $({count}) = {replicas} ]"));
+}
+
 /// A field of each pod of a set.
 #[track_caller]
 pub fn of_pods(cluster: &Cluster, name: &str, path: &str) -> String {
