@@ -42,7 +42,12 @@ pub fn of(objects: &Snapshot, points: &[Point], claims: &Claims) -> Promises {
                 if loss == Loss::Machine && left.iter().any(is_own) && restores_itself(objects, application) {
                     left.retain(is_own);
                 }
-                for (name, source) in plan(&left, claims, &is_lost).sources {
+                for (name, mut source) in plan(&left, claims, &is_lost).sources {
+                    // If the known backups of all replicas are of no use, a restore may find an older one and prefer it.
+                    let is_of_all = |point: &&Point| !point.is_fragment && point.held.contains_key(&name);
+                    if is_all_lost && source.point.is_fragment && left.iter().any(is_of_all) {
+                        source.doubt.get_or_insert(Doubt::LacksReplicas);
+                    }
                     if is_lost(&name) {
                         let verdict = verdict(loss, source, &name, &claims[&name]);
                         promises.entry(name).or_default().push(verdict);

@@ -100,6 +100,22 @@ fn a_set_loses_as_much_as_the_claim_that_goes_back_furthest() {
 }
 
 #[test]
+fn the_backup_of_one_replica_is_no_promise_where_an_older_one_of_all_may_be_left() {
+    let world = &mut world();
+    change(world, REPOSITORY, "far", json!({"spec": {"url": "s3://backups"}}));
+    back_up(world, "one", 400, Some("far"));
+    let of_one = json!({"spec": {"ordinal": 0}, "status": {"volumes": [{"claim": "data-db-0"}]}});
+    change(world, SET_BACKUP, "one", of_one);
+    let after_lost_site = |world: &World| set(world).claims[0].verdicts[3].outcome;
+    assert_eq!(after_lost_site(world), FromCopy);
+
+    back_up(world, "given-up", 200, Some("far"));
+    let history = json!({stead_planner::history::RESTORED: format!("{} at {}", at(100), at(300))});
+    change(world, CLAIM, "data-db-0", json!({"metadata": {"annotations": history}}));
+    assert_eq!(after_lost_site(world), Depends);
+}
+
+#[test]
 fn a_replica_counts_while_its_machine_is_ready() {
     let world = &mut world();
     let record = Replicas {
