@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use super::machine::{Machine, OTHER_VOLUMES, STORE, VOLUMES, eventually};
 use super::model::{Data, Model};
 
+const LASTING_RECORDS: [&str; 2] = [".identities", ".stead-restores.json"];
+
 fn number(directory: &Path, file: &str) -> u64 {
     fs::read(directory.join(file)).ok().and_then(|bytes| bytes.first_chunk().copied()).map_or(0, u64::from_ne_bytes)
 }
@@ -104,8 +106,8 @@ pub fn check(machine: &Machine, model: &mut Model) {
     eventually("Tidy", || {
         let mut left = &entries(&machine.path(VOLUMES)) - &known;
         left.extend(entries(&machine.path(OTHER_VOLUMES)));
-        left.retain(|path| !path.ends_with(".identities"));
         left.extend(entries(&machine.path(STORE)).into_iter().filter(|path| starts(path, ".")));
+        left.retain(|path| !LASTING_RECORDS.iter().any(|record| path.ends_with(record)));
         left.extend(
             model.sets.keys().map(|set| machine.path(&format!("test/locked-{set}-0"))).filter(|lock| lock.exists()),
         );
