@@ -73,6 +73,7 @@ pub const LONG: Length = Length {
         ("STEAD_MODEL_LOSSES", "36"),
         ("STEAD_MODEL_STEPS", "300"),
         ("STEAD_PODS", "200"),
+        ("STEAD_REPOSITORY_STEPS", "60"),
         ("STEAD_SHOWN_PODS", "5000"),
     ],
     is_long: true,

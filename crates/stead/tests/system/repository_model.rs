@@ -219,7 +219,7 @@ fn every_listed_backup_can_be_restored() {
     cluster.sh(&TWIN.stead(&format!("restore {REPOSITORY} --cluster {}", PRODUCTION.machine))).ok();
     run.start(TWIN);
 
-    for step in 0..setting("STEAD_MODEL_STEPS").unwrap_or(STEPS) {
+    for step in 0..setting("STEAD_REPOSITORY_STEPS").unwrap_or(STEPS) {
         if run.dice.below(3) > 0 {
             forger.pass_a_day();
         }
