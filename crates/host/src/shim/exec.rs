@@ -46,6 +46,8 @@ pub struct ExecSpec {
 
 /// The exit code if the command could not be executed. The reason is on stderr.
 pub const CANNOT_RUN: i32 = 126;
+/// Begins each such reason, because the command itself may exit with the same code.
+pub const NOT_STARTED: &str = "exec: ";
 /// The exit code if the command does not exist.
 pub const NOT_FOUND: i32 = 127;
 /// The exit code if the command was killed because of its timeout.
@@ -56,16 +58,20 @@ pub fn main() -> i32 {
     let Some(spec) = spec else { return CANNOT_RUN };
     match run(&spec) {
         Ok(code) => code,
-        Err(e) => {
-            let text = e.to_string();
-            // Reduce libcontainer's error to the part about the program.
-            let text = text.find("exec: ").and_then(|at| text.get(at..)).unwrap_or(&text);
+        Err(error) => {
+            let text = reason_of(&error.to_string());
             let is_missing = text.contains("not found in $PATH") || text.contains(": stat ");
             let code = if is_missing { NOT_FOUND } else { CANNOT_RUN };
             let _ = writeln!(io::stderr(), "{text}");
             code
         }
     }
+}
+
+/// Reduces libcontainer's error to the part about the program, if it has one.
+fn reason_of(error: &str) -> String {
+    let cause = error.split_once(NOT_STARTED).map_or(error, |(_, cause)| cause);
+    format!("{NOT_STARTED}{cause}")
 }
 
 fn run(spec: &ExecSpec) -> io::Result<i32> {
@@ -138,4 +144,13 @@ fn innermost(error: &dyn std::error::Error) -> String {
     }
     // libcontainer pads the errors of an executor with zeros.
     last.to_string().trim_end_matches('\0').to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn each_reason_tells_that_the_command_has_not_started() {
+        let reasons = ["failed to launch init process", "failed: exec: \"x\": denied"].map(super::reason_of);
+        assert_eq!(reasons, ["exec: failed to launch init process", "exec: \"x\": denied"]);
+    }
 }
