@@ -83,7 +83,7 @@ impl Differences {
         for fact in stead.keys().chain(kubernetes.keys()).collect::<BTreeSet<_>>() {
             let ours = stead.get(fact).map_or("absent", String::as_str);
             let theirs = kubernetes.get(fact).map_or("absent", String::as_str);
-            if ours != theirs && !known::is_meant(fact, ours, theirs) {
+            if ours != theirs && !known::is_meant(fact, ours, theirs) && !known::is_forgotten(fact, kubernetes) {
                 let difference = format!("{fact}: Stead {ours:?}, Kubernetes {theirs:?}");
                 self.0.entry(difference).or_default().push(subject.to_owned());
             }

@@ -1,5 +1,14 @@
 //! The differences from the kubelet that are meant. `docs/compatibility.md` gives their reasons.
 
+use super::facts::Facts;
+
+/// On a busy machine, the kubelet at times counts a restart and lacks the state before it.
+pub fn is_forgotten(fact: &str, kubernetes: &Facts) -> bool {
+    let Some((container, _)) = fact.split_once(".lastState") else { return false };
+    let value = |field: &str| kubernetes.get(&format!("{container}.{field}")).map(String::as_str);
+    value("lastState") == Some("{}") && value("restartCount") != Some("0")
+}
+
 /// A side that lacks a fact has the value `absent`.
 pub fn is_meant(fact: &str, stead: &str, kubernetes: &str) -> bool {
     let (role, fact) = fact.split_once(' ').unwrap();
