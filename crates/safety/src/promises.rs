@@ -43,7 +43,7 @@ pub fn of(objects: &Snapshot, points: &[Point], claims: &Claims) -> Promises {
                     left.retain(is_own);
                 }
                 for (name, mut source) in plan(&left, claims, &is_lost).sources {
-                    // If the known backups of all replicas are of no use, a restore may find an older one and prefer it.
+                    // If the known backups of all replicas are of no use, a restore may find and prefer an older one.
                     let is_of_all = |point: &&Point| !point.is_fragment && point.held.contains_key(&name);
                     if is_all_lost && source.point.is_fragment && left.iter().any(is_of_all) {
                         source.doubt.get_or_insert(Doubt::LacksReplicas);
