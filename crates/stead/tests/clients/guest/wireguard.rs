@@ -5,7 +5,7 @@ use super::{Guest, pod};
 /// Counts the packets on the link between the machines that have the address of a pod, and those of WireGuard.
 const COUNTERS: &str = "nft -f - <<'END'
 table netdev watch { counter plain {}; counter encrypted {}
-  chain arriving { type filter hook ingress device lan priority 0; ip saddr 10.244.0.0/16 counter name plain; udp dport 51821 counter name encrypted; }
+  chain arriving { type filter hook ingress device lan priority 0; ip saddr RANGE counter name plain; udp dport 51821 counter name encrypted; }
 }
 END";
 
@@ -21,7 +21,9 @@ fn pods_of_different_machines_talk_through_wireguard() {
         .apply(&[&pod("client", "node-0", "emptyDir: {}"), &pod("web", "near", "emptyDir: {}"), service].concat());
     guest.wait("pods --all", "condition=Ready");
     guest.host.sh("kubectl exec web -- sh -c 'head -c 300000 /dev/urandom > /data/file; httpd -h /data'").ok();
-    guest.sh(COUNTERS).ok();
+    // A cluster avoids the ranges of the others on this machine.
+    let range = guest.host.value("node near", "{.spec.podCIDR}");
+    guest.sh(&COUNTERS.replace("RANGE", &range)).ok();
     // Large answers have to fit the MTU. The last request comes from outside the pod range, and is masqueraded.
     let packets = || {
         guest.sh("nft reset counters table netdev watch").ok();
