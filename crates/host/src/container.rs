@@ -32,6 +32,7 @@ use stead_node::action::{ContainerRef, ContainerSpec, ContainerState, Observatio
 use crate::container::signal::parse_signal;
 use crate::host::Fault;
 use crate::record::{self, ContainerRecord, ExitRecord, RunningRecord, TrackedContainer, check_name};
+use crate::shim::exec::REASON_PREFIX;
 use crate::shim::protocol::{Request, Started, ask};
 use crate::{Host, log, mount, shim};
 
@@ -350,6 +351,6 @@ impl Host {
 
 /// Reduces a libcontainer error to the part about the program, if there is one.
 fn start_failure(why: &str) -> String {
-    let of_program = why.find("exec: ").and_then(|at| why.get(at..));
+    let of_program = why.find(REASON_PREFIX).and_then(|at| why.get(at..));
     format!("failed to start container: {}", of_program.unwrap_or(why))
 }

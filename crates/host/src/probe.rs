@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use stead_node::action::{ContainerRef, Hook, HookAction, ProbeAction, ProbeResult};
 
 use crate::Host;
-use crate::shim::exec::{CANNOT_RUN, NOT_FOUND, NOT_STARTED, TIMED_OUT};
+use crate::shim::exec::{CANNOT_RUN, NOT_FOUND, REASON_PREFIX, TIMED_OUT};
 use http::{BODY_BYTES_MAX, NoAnswer};
 use url::Url;
 
@@ -61,7 +61,7 @@ impl Host {
                 ProbeResult::Failure(format!("command timed out: {command:?} timed out after {}", seconds(timeout)))
             }
             // A command that could not be started says nothing about the container's health.
-            Ok((CANNOT_RUN | NOT_FOUND, why)) if why.starts_with(NOT_STARTED) => {
+            Ok((CANNOT_RUN | NOT_FOUND, why)) if why.starts_with(REASON_PREFIX) => {
                 ProbeResult::Errored(format!("unknown state: failed to exec in container: {}", why.trim_end()))
             }
             Ok((_, output)) => ProbeResult::Failure(output),

@@ -11,6 +11,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use libcontainer::container::State;
 use libcontainer::container::builder::ContainerBuilder;
 use libcontainer::syscall::syscall::SyscallType;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
@@ -47,7 +48,7 @@ pub struct ExecSpec {
 /// The exit code if the command could not be executed. The reason is on stderr.
 pub const CANNOT_RUN: i32 = 126;
 /// Begins each such reason, because the command itself may exit with the same code.
-pub const NOT_STARTED: &str = "exec: ";
+pub const REASON_PREFIX: &str = "exec: ";
 /// The exit code if the command does not exist.
 pub const NOT_FOUND: i32 = 127;
 /// The exit code if the command was killed because of its timeout.
@@ -59,7 +60,10 @@ pub fn main() -> i32 {
     match run(&spec) {
         Ok(code) => code,
         Err(error) => {
-            let text = reason_of(&error.to_string());
+            // Each step of joining fails in its own words while the container ends.
+            let cause =
+                if has_stopped(&spec) { "cannot exec in a stopped container".into() } else { error.to_string() };
+            let text = reason_of(&cause);
             let is_missing = text.contains("not found in $PATH") || text.contains(": stat ");
             let code = if is_missing { NOT_FOUND } else { CANNOT_RUN };
             let _ = writeln!(io::stderr(), "{text}");
@@ -68,10 +72,17 @@ pub fn main() -> i32 {
     }
 }
 
+/// A process leaves its namespaces before it becomes a zombie.
+fn has_stopped(spec: &ExecSpec) -> bool {
+    let state = State::load(&spec.libcontainer_root.join(&spec.id));
+    let Some(pid) = state.ok().and_then(|state| state.pid) else { return false };
+    fs::read_link(format!("/proc/{pid}/ns/mnt")).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+}
+
 /// Reduces libcontainer's error to the part about the program, if it has one.
 fn reason_of(error: &str) -> String {
-    let cause = error.split_once(NOT_STARTED).map_or(error, |(_, cause)| cause);
-    format!("{NOT_STARTED}{cause}")
+    let cause = error.split_once(REASON_PREFIX).map_or(error, |(_, cause)| cause);
+    format!("{REASON_PREFIX}{cause}")
 }
 
 fn run(spec: &ExecSpec) -> io::Result<i32> {

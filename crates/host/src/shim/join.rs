@@ -19,6 +19,7 @@ use libcontainer::workload::{Executor, ExecutorError, ExecutorValidationError};
 use rustix::process::{Gid, Uid};
 use rustix::thread::{set_keep_capabilities, set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 
+use crate::shim::exec::REASON_PREFIX;
 use crate::shim::{program, reaper, stdio};
 use crate::sys;
 
@@ -95,7 +96,7 @@ impl JoinExecutor {
 
 impl Executor for JoinExecutor {
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
-        self.prepare().map_err(|error| ExecutorError::Other(format!("exec: join the container: {error}")))?;
+        self.prepare().map_err(|error| ExecutorError::Other(format!("{REASON_PREFIX}join the container: {error}")))?;
         program::check(spec).map_err(|error| ExecutorError::Other(error.to_string()))?;
         Err(ExecutorError::Other(program::run(spec)))
     }

@@ -14,6 +14,8 @@ use libcontainer::oci_spec::runtime::Spec;
 use libcontainer::workload::{Executor, ExecutorError, ExecutorValidationError};
 use rustix::fs::{Access, AtFlags, CWD};
 
+use crate::shim::exec::REASON_PREFIX;
+
 /// Executes the program in a process that libcontainer has prepared.
 #[derive(Clone)]
 pub struct ProgramExecutor;
@@ -43,7 +45,7 @@ fn arguments(spec: &Spec) -> &[String] {
 
 /// Replaces this process by the program. Returns only if that fails, with the reason.
 pub fn run(spec: &Spec) -> String {
-    let Some((name, arguments)) = arguments(spec).split_first() else { return "exec: no command".into() };
+    let Some((name, arguments)) = arguments(spec).split_first() else { return format!("{REASON_PREFIX}no command") };
     let error = Command::new(name).args(arguments).exec();
     let message = format!("exec {name}: {}", go_message(&error));
     // The kernel reports a missing interpreter as if the program itself were missing.
@@ -88,7 +90,7 @@ pub fn check(spec: &Spec) -> Result<(), ExecutorValidationError> {
     let environment = spec.process().as_ref().and_then(|process| process.env().as_deref()).unwrap_or_default();
     let path = environment.iter().rev().find_map(|variable| variable.strip_prefix("PATH=")).unwrap_or_default();
     find(name, path).map_err(|why| {
-        let why = format!("exec: {name:?}: {why}");
+        let why = format!("{REASON_PREFIX}{name:?}: {why}");
         tracing::error!("{why}");
         ExecutorValidationError::ArgValidationError(why)
     })

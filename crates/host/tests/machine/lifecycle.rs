@@ -30,6 +30,7 @@ pub const TESTS: &[Test] = &[
     ),
     ("containers_survive_kill_9_of_the_server", containers_survive_kill_9_of_the_server),
     ("kill_9_of_the_shim_ends_its_container", kill_9_of_the_shim_ends_its_container),
+    ("a_probe_that_cannot_enter_its_container_has_not_failed", a_probe_that_cannot_enter_its_container_has_not_failed),
     ("at_most_one_container_runs_per_name", at_most_one_container_runs_per_name),
     (
         "a_container_that_cannot_start_counts_as_exited_or_leaves_nothing",
@@ -209,10 +210,14 @@ fn containers_survive_kill_9_of_the_server() {
     assert_eq!(stop(&world, "main", Some("KILL"), PATIENCE).0.code, 137);
 }
 
-fn shim_of(world: &World, name: &str) -> i32 {
+fn pid_of(world: &World, name: &str) -> i32 {
     let running = std::fs::read(world.dir.join(format!("sandboxes/uid-1/containers/{name}/0/running.json"))).unwrap();
     let running: serde_json::Value = serde_json::from_slice(&running).unwrap();
-    let status = std::fs::read_to_string(format!("/proc/{}/status", running["pid"])).unwrap();
+    serde_json::from_value(running["pid"].clone()).unwrap()
+}
+
+fn shim_of(world: &World, name: &str) -> i32 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", pid_of(world, name))).unwrap();
     status.lines().find_map(|l| l.strip_prefix("PPid:")).unwrap().trim().parse().unwrap()
 }
 
@@ -233,6 +238,28 @@ fn kill_9_of_the_shim_ends_its_container() {
     let mut next = container("uid-1", "main", "exit 0");
     next.container.attempt = 1;
     assert_eq!(world.run_spec(next).0.code, 0);
+}
+
+fn a_probe_that_cannot_enter_its_container_has_not_failed() {
+    use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
+    let world = World::new("unentered");
+    world.sandbox("uid-1");
+    world.start("uid-1", "main", "exec sleep 3600");
+    // While its shim stands still, the host does not learn that the container has ended.
+    let shim = Pid::from_raw(shim_of(&world, "main")).unwrap();
+    let first = pid_of(&world, "main");
+    let pidfd = pidfd_open(Pid::from_raw(first).unwrap(), PidfdFlags::empty()).unwrap();
+    kill_process(shim, Signal::STOP).unwrap();
+    kill_9(first);
+    rustix::event::poll(&mut [rustix::event::PollFd::new(&pidfd, rustix::event::PollFlags::IN)], None).unwrap();
+    let check = ProbeAction::Exec { command: vec!["true".into()] };
+    let container = key("uid-1", "main", 0);
+    let seen = world.perform(Action::Probe { container, kind: ProbeKind::Liveness, check, timeout: PATIENCE });
+    kill_process(shim, Signal::CONT).unwrap();
+    let Observation::Probed { result, .. } = seen else { panic!("{seen:?}") };
+    let why = "unknown state: failed to exec in container: exec: cannot exec in a stopped container";
+    assert_eq!(result, ProbeResult::Errored(why.into()));
+    assert_eq!(world.exited().1.code, 137);
 }
 
 fn at_most_one_container_runs_per_name() {
