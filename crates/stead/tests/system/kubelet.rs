@@ -34,6 +34,7 @@ fn pods_see_what_they_see_under_a_real_kubelet() {
     }
     let mut differences = Differences::default();
     let mut is_node_compared = false;
+    let mut forgetful = Vec::new();
     for batch in drawn.chunks(PODS_AT_ONCE) {
         for side in &sides {
             side.sh("kubectl delete pods --all");
@@ -42,6 +43,9 @@ fn pods_see_what_they_see_under_a_real_kubelet() {
         let [stead, kubernetes] = sides.each_ref().map(|side| facts::of_pods(side, batch));
         for (index, pod) in batch.iter().enumerate() {
             differences.compare(&pod.name, &stead[index], &kubernetes[index]);
+            if stead[index].keys().any(|fact| known::is_forgotten(fact, &kubernetes[index])) {
+                forgetful.push(&pod.name);
+            }
             let record = json!({"objects": pod.objects, "stead": stead[index], "kubernetes": kubernetes[index]});
             std::fs::write(format!("{RECORDS}/{}.json", pod.name), record.to_string()).unwrap();
         }
@@ -55,6 +59,10 @@ fn pods_see_what_they_see_under_a_real_kubelet() {
         println!("{difference} ({} and {} more)", subjects[0], subjects.len() - 1);
     }
     assert!(differences.0.is_empty(), "{} differences; each pod is recorded in {RECORDS}", differences.0.len());
+    assert!(
+        forgetful.len() <= 1 + drawn.len() / 50,
+        "too many pods lack a last state under the kubelet: {forgetful:?}"
+    );
     assert!(is_node_compared || drawn.len() == 1, "no pod had a claim, so the nodes were not compared");
 }
 

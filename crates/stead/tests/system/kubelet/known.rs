@@ -2,7 +2,7 @@
 
 use super::facts::Facts;
 
-/// On a busy machine, the kubelet at times counts a restart and lacks the state before it.
+/// The kubelet at times counts a restart and lacks the state before it, as kubernetes/kubernetes#101044 reports.
 pub fn is_forgotten(fact: &str, kubernetes: &Facts) -> bool {
     let Some((container, _)) = fact.split_once(".lastState") else { return false };
     let value = |field: &str| kubernetes.get(&format!("{container}.{field}")).map(String::as_str);

@@ -80,7 +80,7 @@ until curl -fsk -H 'Authorization: Bearer test' -o /dev/null https://127.0.0.1:6
 for image in *.tar; do ctr --namespace k8s.io images import "$image"; done
 client=(--kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0 --kube-api-qps 5000 --kube-api-burst 5000)
 start kube-controller-manager "${client[@]}" --root-ca-file certificates/apiserver.crt
-# A pod whose claim is bound just as the scheduler rejects it can wait for this retry, by default after five minutes.
+# By default, the scheduler may wait five minutes before it tries a rejected pod again, which is longer than the test.
 start kube-scheduler "${client[@]}" --pod-max-in-unschedulable-pods-duration 5s
 start kubelet --hostname-override node-0 --node-ip 192.168.77.2 --config kubelet.yaml --kubeconfig "$KUBECONFIG"
 touch started
