@@ -1,13 +1,16 @@
 //! Plans the restore after each loss, and words each claim's part of the plan as a verdict.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use stead_api::Object;
 use stead_control::facts::volume::volume_name;
+use stead_control::is_directory;
 use stead_control::names::{STATEFUL_SET, VOLUME};
 use stead_kinds::statefulset::options::{LostVolume, Options};
 use stead_planner::claims::{Claim, Claims, key_of};
 use stead_planner::plan::{Doubt, Source, after, plan};
-use stead_planner::point::{Fate, Loss, Place, Point};
+use stead_planner::point::{Fate, Form, Loss, Place, Point};
 use stead_planner::target::{SET, Target};
 use stead_store::Snapshot;
 
@@ -16,9 +19,9 @@ use crate::{Hazard, Outcome, Verdict};
 /// By claim. Of those for one hazard, the first counts.
 pub type Promises = BTreeMap<String, Vec<Verdict>>;
 
-pub fn of(objects: &Snapshot, points: &[Point], claims: &Claims) -> Promises {
+pub fn of(objects: &Snapshot, points: &[Point], all: &Claims) -> Promises {
     let mut applications = BTreeMap::<&Target, Claims>::new();
-    for (name, claim) in claims {
+    for (name, claim) in all {
         applications.entry(&claim.application).or_default().insert(name.clone(), claim.clone());
     }
     let mut promises = Promises::new();
@@ -30,28 +33,29 @@ pub fn of(objects: &Snapshot, points: &[Point], claims: &Claims) -> Promises {
         for (loss, node) in losses {
             let is_lost = |claim: &str| node.is_none_or(|node| nodes[claim] == *node);
             let is_all_lost = claims.iter().all(|(name, claim)| is_lost(name) || claim.is_spare);
-            // An older point that is certain to be left goes before a newer one that may be.
-            for (certainty, takes_fragments) in
-                [(Fate::Survives, false), (Fate::Survives, true), (Fate::MaySurvive, true)]
+            let may_be_passed_over = |point: &Point| is_all_lost && lacks_claims(objects, point, claims, all);
+            // An older point that is certain to be taken goes before a newer one that may be.
+            for (certainty, takes_parts) in [(Fate::Survives, false), (Fate::Survives, true), (Fate::MaySurvive, true)]
             {
                 let mut left = after(points, loss, certainty);
-                // Without the objects, nobody knows that a scale-down has made one replica the whole set.
-                left.retain(|point| takes_fragments || !point.is_fragment || !is_all_lost);
                 left.retain(|point| claims.keys().any(|claim| point.held.contains_key(claim)));
+                left.retain(|point| takes_parts || !may_be_passed_over(point));
                 let is_own = |point: &&Point| point.scope == **application;
                 if loss == Loss::Machine && left.iter().any(is_own) && restores_itself(objects, application) {
                     left.retain(is_own);
                 }
-                for (name, mut source) in plan(&left, claims, &is_lost).sources {
-                    // If the known backups of all replicas are of no use, a restore may find and prefer an older one.
-                    let is_of_all = |point: &&Point| !point.is_fragment && point.held.contains_key(&name);
-                    if is_all_lost && source.point.is_fragment && left.iter().any(is_of_all) {
-                        source.doubt.get_or_insert(Doubt::LacksReplicas);
+                for (name, source) in plan(&left, claims, &is_lost).sources {
+                    if !is_lost(&name) {
+                        continue;
                     }
-                    if is_lost(&name) {
-                        let verdict = verdict(loss, source, &name, &claims[&name]);
-                        promises.entry(name).or_default().push(verdict);
+                    let mut verdict = verdict(loss, source, &name, &claims[&name]);
+                    if may_be_passed_over(source.point) && verdict.outcome != Outcome::Lost {
+                        verdict.outcome = Outcome::Depends;
+                        // Nobody knows the age of that other backup.
+                        verdict.as_of = None;
+                        verdict.why += "; it lacks other volumes, so a restore may take an older backup that has them";
                     }
+                    promises.entry(name).or_default().push(verdict);
                 }
             }
         }
@@ -62,9 +66,27 @@ pub fn of(objects: &Snapshot, points: &[Point], claims: &Claims) -> Promises {
     promises
 }
 
+/// Whether the point lacks a claim of the application that an older backup may have. A repository also has backups that
+/// no object shows. Every other flaw for which the planner would prefer one of those is a [`Doubt`] of the source.
+fn lacks_claims(objects: &Snapshot, point: &Point, own: &Claims, all: &Claims) -> bool {
+    // Without the objects, nobody knows that a scale-down has made one replica the whole set.
+    if point.is_fragment && point.form == Form::Backup {
+        return true;
+    }
+    // The backup's own objects still show a claim that has been deleted since.
+    if point.lacking.iter().any(|name| !all.contains_key(name)) {
+        return true;
+    }
+    let can_be_saved = |name: &str| volume_of(objects, name).is_some_and(is_directory);
+    own.iter().any(|(name, claim)| !claim.is_spare && point.lacks(name) && can_be_saved(name))
+}
+
+fn volume_of<'a>(objects: &'a Snapshot, claim: &str) -> Option<&'a Object> {
+    objects.find(VOLUME, "", &volume_name(objects.get(&key_of(claim))?)?).map(Arc::as_ref)
+}
+
 fn node_of(objects: &Snapshot, claim: &str) -> Option<String> {
-    let volume = objects.find(VOLUME, "", &volume_name(objects.get(&key_of(claim))?)?)?;
-    stead_transfer::saved::node_of(&volume.value()).map(str::to_owned)
+    stead_transfer::saved::node_of(&volume_of(objects, claim)?.value()).map(str::to_owned)
 }
 
 /// Its controller acts before any person can, and reads only the set's own backups.

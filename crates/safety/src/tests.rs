@@ -100,19 +100,38 @@ fn a_set_loses_as_much_as_the_claim_that_goes_back_furthest() {
 }
 
 #[test]
-fn the_backup_of_one_replica_is_no_promise_where_an_older_one_of_all_may_be_left() {
+fn a_backup_that_lacks_volumes_is_no_promise() {
+    let of_one = json!({"spec": {"ordinal": 0}, "status": {"volumes": [{"claim": "data-db-0"}]}});
+    let without = |claim: &str| json!({"status": {"volumes": [{"claim": "data-db-0"}], "leftOut": [{"claim": claim}]}});
+    let after_lost_site = |world: &World| set(world).claims[0].verdicts[3].clone();
+    for gap in [of_one, without("data-db-1"), without("deleted-since")] {
+        let world = &mut world();
+        change(world, REPOSITORY, "far", json!({"spec": {"url": "s3://backups"}}));
+        back_up(world, "part", 400, Some("far"));
+        change(world, SET_BACKUP, "part", gap);
+        let verdict = after_lost_site(world);
+        assert_eq!((verdict.outcome, verdict.as_of), (Depends, None));
+        assert!(verdict.why.ends_with("so a restore may take an older backup that has them"), "{}", verdict.why);
+
+        back_up(world, "whole", 200, Some("far"));
+        let verdict = after_lost_site(world);
+        assert_eq!((verdict.outcome, verdict.as_of), (FromCopy, Some(at(200))));
+
+        let history = json!({stead_planner::history::RESTORED: format!("{} at {}", at(100), at(300))});
+        change(world, CLAIM, "data-db-0", json!({"metadata": {"annotations": history}}));
+        assert_eq!(after_lost_site(world).outcome, Depends);
+    }
+}
+
+#[test]
+fn a_claim_that_no_backup_can_have_speaks_against_none() {
     let world = &mut world();
     change(world, REPOSITORY, "far", json!({"spec": {"url": "s3://backups"}}));
-    back_up(world, "one", 400, Some("far"));
-    let of_one = json!({"spec": {"ordinal": 0}, "status": {"volumes": [{"claim": "data-db-0"}]}});
-    change(world, SET_BACKUP, "one", of_one);
-    let after_lost_site = |world: &World| set(world).claims[0].verdicts[3].outcome;
-    assert_eq!(after_lost_site(world), FromCopy);
-
-    back_up(world, "given-up", 200, Some("far"));
-    let history = json!({stead_planner::history::RESTORED: format!("{} at {}", at(100), at(300))});
-    change(world, CLAIM, "data-db-0", json!({"metadata": {"annotations": history}}));
-    assert_eq!(after_lost_site(world), Depends);
+    back_up(world, "part", 400, Some("far"));
+    let gap = json!({"volumes": [{"claim": "data-db-0"}], "leftOut": [{"claim": "data-db-1"}]});
+    change(world, SET_BACKUP, "part", json!({"status": gap}));
+    change(world, VOLUME, "data-db-1", json!({"metadata": {"annotations": {stead_control::PROVISIONED_BY: "nfs"}}}));
+    assert_eq!(set(world).claims[0].verdicts[3].outcome, FromCopy);
 }
 
 #[test]

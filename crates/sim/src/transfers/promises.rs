@@ -1,13 +1,14 @@
 //! What status promises is what a restore delivers (Promised).
 //!
 //! A database with two claims in each pod has schedules of both kinds. Its user scales it, reinstalls it, moves its
-//! volumes, takes it back in time and has drills fail. Every few seconds the check reads the promises from the objects,
-//! plans each loss from the repository alone as the commands do, and counts the rows that the plan would bring back.
+//! volumes, takes it back in time, has drills fail and deletes SetBackups, whose data stays in the repository. Every
+//! few seconds the check reads the promises from the objects, plans each loss from the repository alone as the commands
+//! do, and counts the rows that the plan would bring back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use stead_api::{PatchType, Verb};
-use stead_control::names::{POD, STATEFUL_SET};
+use stead_control::names::{POD, SET_BACKUP, STATEFUL_SET};
 use stead_json::{Value, json};
 use stead_planner::claims::{Claims, KINDS, claims_in, key_of};
 use stead_planner::history::{Histories, History, RESTORED, Restore};
@@ -68,6 +69,9 @@ impl Run {
             json!({"repository": "main", "schedule": format!("@every {}s", 15 + world.rng.below(30)), "keep": 1});
         if world.rng.percent(70) {
             spec["statefulSet"] = json!("db");
+            if world.rng.percent(25) {
+                spec["ordinal"] = json!(0);
+            }
         } else {
             spec["application"] = json!("ns/default");
         }
@@ -119,8 +123,16 @@ impl Run {
                 world.create(BACKUPS, "SetBackup", name, backup)
             }
             11..15 => self.restore_oldest().is_some(),
+            15..18 => world.create(BACKUPS, "SetBackup", name, backup),
+            18..24 => self.delete_single_backup().is_some(),
             _ => false,
         };
+    }
+
+    fn delete_single_backup(&mut self) -> Option<()> {
+        let objects = self.world.objects();
+        let backup = objects.list(SET_BACKUP, "default").find(|backup| !backup.key.name.starts_with("often"))?;
+        self.world.administer(Verb::Delete, &format!("{BACKUPS}/{}", backup.key.name), Value::Null).then_some(())
     }
 
     fn identity(&self) -> stead_planner::clusters::Identity {
