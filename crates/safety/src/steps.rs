@@ -267,7 +267,9 @@ fn follow_up(objects: &Snapshot, set: &Subject, schedule: &Object, backups: &[&O
     }
     // The result on a schedule outlasts the backup that it has tried.
     let ready = backups.iter().copied().filter(|backup| Phase::of(backup) == Phase::Ready);
-    let newest = ready.max_by_key(|one| (!backup::is_given_up(objects, one), one.meta.creation_timestamp))?;
+    let is_of_all = |one: &Object| BackupSpec::of(one).is_ok_and(|spec| spec.ordinal.is_none());
+    let newest =
+        ready.max_by_key(|one| (!backup::is_given_up(objects, one), is_of_all(one), one.meta.creation_timestamp))?;
     let tried = if status.last_successful_time.is_some() || status.drill_error.is_some() { schedule } else { newest };
     let name = &tried.key.name;
     let version = tried.value()["metadata"]["resourceVersion"].clone();
