@@ -45,8 +45,8 @@ pub struct Split<'a> {
     /// The claim that goes back furthest, and its point.
     pub claim: String,
     pub older: &'a Point,
-    /// Why that claim does not take the newer point.
-    pub why: Doubt,
+    /// Why that claim does not take the newer point. `None` if that point does not have it.
+    pub why: Option<Doubt>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -117,12 +117,20 @@ impl fmt::Display for Split<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Split { application, newer, claim, older, why } = self;
         let application = application.arguments();
-        write!(
-            f,
-            "the replicas of {application} come from DIFFERENT moments, and may not fit together: claim {claim} passes \
-             over {newer}, {why}; `stead restore {application} --backup {}` takes all from the older one",
-            older.id
-        )
+        write!(f, "the replicas of {application} come from DIFFERENT moments, and may not fit together: ")?;
+        match why {
+            Some(why) => write!(
+                f,
+                "claim {claim} passes over {newer}, {why}; `stead restore {application} --backup {}` takes all from \
+                 the older one",
+                older.id
+            ),
+            None => write!(
+                f,
+                "{newer} lacks claim {claim}, which comes from the older {older}. See which replica has the newest \
+                 data before you let another copy it"
+            ),
+        }
     }
 }
 
@@ -321,12 +329,12 @@ impl<'a> Plan<'a> {
         }
         taken.sort_by_key(|(_, point)| point.time);
         let (Some(&(member, older)), Some(&(_, newer))) = (taken.first(), taken.last()) else { return };
-        if older.time == newer.time || !member.is_in(newer) {
+        if older.time == newer.time {
             return;
         }
-        let why = Flaws::of(newer, &groups[member.claim.group.as_str()], together).worst();
+        let flaws = Flaws::of(newer, &groups[member.claim.group.as_str()], together);
+        let why = member.is_in(newer).then(|| flaws.worst().unwrap_or(Doubt::LacksReplicas));
         let application = member.claim.application.clone();
-        let why = why.unwrap_or(Doubt::LacksReplicas);
         // The other replicas take that point, so the split says more.
         self.passed_over.retain(|one| one.application != application || !std::ptr::eq(one.point, newer));
         self.splits.push(Split { application, newer, claim: member.name.into(), older, why });
@@ -350,7 +358,7 @@ impl<'a> Plan<'a> {
     pub fn takes_given_up_data(&self) -> bool {
         self.has_given_up_source
             || self.sources.values().any(|source| source.doubt == Some(Doubt::UndoneForPeer))
-            || self.splits.iter().any(|split| split.why == Doubt::Undone)
+            || self.splits.iter().any(|split| split.why == Some(Doubt::Undone))
     }
 
     fn pass_over(&mut self, point: &'a Point, application: &Target, why: Doubt) {

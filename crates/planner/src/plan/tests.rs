@@ -159,10 +159,19 @@ fn replicas_that_come_from_different_points_are_named() {
     };
     assert_eq!(splits(&all, ALL), []);
     all.get_mut("wal-0").unwrap().history = History::default().with(Restore { to: at(1), at: at(5), left: None });
-    assert_eq!(splits(&all, ALL), [("data-0".to_owned(), at(1), at(2), Doubt::Undone)]);
+    assert_eq!(splits(&all, ALL), [("data-0".to_owned(), at(1), at(2), Some(Doubt::Undone))]);
     assert_eq!(splits(&all, "data-0 wal-0"), []);
     assert_eq!(outline(&points, &all, "data-1"), "data-1@2(UndoneForPeer) wal-1@2(UndoneForPeer)");
     assert_eq!(outline(&points, &all, ALL), "data-0@1 data-1@2(UndoneForPeer) wal-0@1 wal-1@2(UndoneForPeer)");
+}
+
+#[test]
+fn so_are_replicas_that_no_point_has_together() {
+    let points = [point(1, "data-0 wal-0"), point(2, "data-1 wal-1")];
+    let plan = plan(&Vec::from_iter(&points), &claims("db", ALL), &|_| true);
+    let [split] = &plan.splits[..] else { panic!("{plan:?}") };
+    assert_eq!((split.claim.as_str(), split.older.time, split.newer.time, split.why), ("data-0", at(1), at(2), None));
+    assert!(split.to_string().contains("lacks claim data-0, which comes from the older"), "{split}");
 }
 
 #[test]
