@@ -48,3 +48,35 @@ pub fn by_claim<'a>(volumes: impl Iterator<Item = &'a Value>, is_in_reach: impl 
     }
     all
 }
+
+#[cfg(test)]
+mod tests {
+    use stead_json::json;
+    use stead_kinds::persistentvolume::identity::{Identity, RECORD, Record};
+
+    use super::*;
+    use crate::commands::catalog::notes::change_to;
+
+    fn volume(name: &str, day: u8, phase: &str) -> Value {
+        let record = Record::new("a", Identity { token: format!("of-{name}"), ..Identity::default() });
+        json!({"metadata": {"name": name, "creationTimestamp": format!("2026-01-0{day}T00:00:00Z"),
+                "annotations": {RECORD: record.text()}},
+            "spec": {"claimRef": {"namespace": "shop", "name": "data"}}, "status": {"phase": phase}})
+    }
+
+    #[test]
+    fn a_plan_names_each_retained_volume_that_its_claim_has_not_left() {
+        let volumes = [
+            volume("second", 2, "Released"),
+            volume("first", 1, "Released"),
+            volume("left", 3, "Released"),
+            volume("unsaved", 4, "Released"),
+            volume("today", 5, "Bound"),
+        ];
+        let all = by_claim(volumes.iter(), |volume| volume["metadata"]["name"] != "unsaved");
+        let history = History::default().with(change_to(None, Some("of-left".into())));
+        let remarks = Vec::from_iter(all["shop/data"].iter().filter_map(|one| one.remark("shop/data", &history)));
+        let named = Vec::from_iter(remarks.iter().filter_map(|remark| remark.split_once("adopt ")).map(|(_, end)| end));
+        assert_eq!(named, ["first` uses it", "second` uses it"]);
+    }
+}
