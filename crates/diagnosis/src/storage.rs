@@ -217,7 +217,7 @@ pub fn snapshot(cluster: &Cluster, snapshot: &Object, value: &Value) -> Option<A
         );
     }
     let deletion = deletion("volumesnapshot", snapshot);
-    advice!("cannot be restored: {why}", "correct that, or take another snapshot and run `{deletion}`")
+    advice!("cannot be restored: {why}", "correct that; if you no longer need its data, run `{deletion}`")
 }
 
 fn suspended() -> Option<Advice> {

@@ -151,7 +151,7 @@ fn finish(asked: &Recover, look: &Look, mut plan: Plan, taken: &[Step]) -> Resul
         super::catalog::notes::spread(Client::new(&asked.cluster.data_dir), asked.credentials.as_deref())?;
     }
     let pending = Objects::of_running(&asked.cluster.data_dir)?.pending_restores();
-    for remark in plan.remarks.iter().filter(|remark| !pending.contains(remark)) {
+    for remark in plan.remarks.iter().filter(|remark| !pending.contains(remark) && !look.notices.contains(remark)) {
         tell!("Note: {remark}.");
     }
     plan.obstacles.extend(pending);

@@ -115,7 +115,7 @@ pub fn choose(
             let of_pod = claims.iter().filter(|(_, claim)| claim.group == own.group);
             let names = Vec::from_iter(of_pod.map(|(name, _)| key_of(name).name.to_string())).join(" ");
             remarks.push(format!(
-                "the other replicas of {application} keep their newer data, and the restored one may fail to catch up with them. \
+                "the other replicas of {application} keep their data. If that is newer, the restored one may fail to catch up with them. \
                  If they have all data and fill an empty member, run `kubectl -n {} delete pvc {names} --wait=false` and \
                  delete its pod instead; `stead restore {application}` takes all back",
                 own.application.namespace

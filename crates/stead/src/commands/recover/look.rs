@@ -40,6 +40,8 @@ pub struct Look {
     pub obstacles: Vec<String>,
     /// The flags with which the restored server starts.
     pub flags: Vec<String>,
+    /// The remarks on why pods wait, which the steps may change.
+    pub notices: Vec<String>,
 }
 
 impl Look {
@@ -89,17 +91,19 @@ impl Look {
         }
         found.remarks.extend(objects.pending_restores());
         let mut obstacles = Vec::new();
+        let mut notices = Vec::new();
         for volume in &found.volumes {
             let object = objects.snapshot.find(VOLUME, "", &volume.name).filter(|_| objects.is_live);
             if let Some(choice) = open_choice(dir, volume) {
                 obstacles.push(choice);
             } else if let Some(notice) = object.and_then(|object| object.meta.annotation(NOTICE)) {
                 let is_waiting = is_undecided(Client::new(dir), &volume.node, &volume.name)?;
-                let list = if is_waiting { &mut obstacles } else { &mut found.remarks };
+                let list = if is_waiting { &mut obstacles } else { &mut notices };
                 list.push(format!("claim {}: {notice}", volume.claim));
             }
         }
-        Ok(Look { found, catalog, obstacles, flags: Vec::new() })
+        found.remarks.extend_from_slice(&notices);
+        Ok(Look { found, catalog, obstacles, flags: Vec::new(), notices })
     }
 
     /// What to do if the named place has only the backups of other clusters, as after a `stead up` that came too early.
@@ -156,7 +160,7 @@ impl Look {
             found.remarks.extend(site::remark_on_addresses(&asked.cluster.data_dir, &catalog, &record));
         }
         let obstacles = Vec::from_iter(assembly.obstacles);
-        Ok(Look { found, catalog, obstacles, flags })
+        Ok(Look { found, catalog, obstacles, flags, notices: Vec::new() })
     }
 }
 
