@@ -31,7 +31,7 @@ mod settle;
 mod several;
 
 pub use joined::Joined;
-pub use settle::{check_flags, is_taken, settle};
+pub use settle::{check_flags, is_avoided, range_of_neighbour, refused_range, settle};
 pub use several::OwnNode;
 
 /// The flags of a start. `None` keeps the saved value.

@@ -69,13 +69,11 @@ impl Neighbours {
     /// Removes the leftovers of clusters whose data directory was deleted. Running clusters with a moved directory are
     /// kept, and so is the one that is starting.
     pub fn forget_gone(&self, starting: Option<&str>) {
-        for link in self.links().into_iter().filter(|link| is_gone(link)) {
-            let Some(id) = link.file_name().and_then(|name| name.to_str()) else { continue };
-            let network = fs::read_to_string(self.network(id)).unwrap_or_default();
-            let is_others = is_of_another_network(&network) || is_elsewhere(&link);
-            if Some(id) == starting || stead_host::network::is_served(id) || is_others {
+        for id in &self.gone() {
+            if Some(id.as_str()) == starting {
                 continue;
             }
+            let link = self.directory.join(id);
             let forgotten = match moved_to(id) {
                 Some(description) => {
                     fs::remove_file(&link).and_then(|()| symlink(description, &link)).map_err(Into::into)
@@ -89,6 +87,25 @@ impl Neighbours {
                 warn(format_args!("what is left of the deleted cluster {id}: {error:#}"));
             }
         }
+    }
+
+    /// The ids of the clusters whose leftovers the next start removes.
+    pub fn deleted(&self) -> Vec<String> {
+        self.gone().into_iter().filter(|id| moved_to(id).is_none()).collect()
+    }
+
+    /// The ids of the clusters that have no server, and whose data directory is not where it was.
+    fn gone(&self) -> Vec<String> {
+        let mut ids = Vec::new();
+        for link in self.links().into_iter().filter(|link| is_gone(link)) {
+            let Some(id) = link.file_name().and_then(|name| name.to_str()) else { continue };
+            let network = fs::read_to_string(self.network(id)).unwrap_or_default();
+            let is_others = is_of_another_network(&network) || is_elsewhere(&link);
+            if !stead_host::network::is_served(id) && !is_others {
+                ids.push(id.to_owned());
+            }
+        }
+        ids
     }
 
     /// The file with the network namespace in which a cluster was last started.

@@ -108,10 +108,34 @@ pub fn check_flags(options: &Options, kept: Option<Config>) -> Result<()> {
     Ok(())
 }
 
-/// Whether a new cluster could not have this range on this machine.
-pub fn is_taken(range: Cidr) -> Result<bool> {
+/// Whether a start that chooses its own ranges would avoid this one. It avoids those of stopped clusters too.
+pub fn is_avoided(range: Cidr) -> Result<bool> {
     let (_, taken) = in_use(Some(&Neighbours::of_machine()?));
     Ok(taken.iter().any(|other| other.overlaps(range)))
+}
+
+/// The range that a start would refuse, if flags gave a new cluster these two.
+pub fn refused_range(service_cidr: Cidr, pod_cidr: Cidr) -> Result<Option<Cidr>> {
+    let options = Options { service_cidr: Some(service_cidr), pod_cidr: Some(pod_cidr), ..Options::default() };
+    let config = Config::under_flags(None, &options, &[], &fresh_id()?)?;
+    let deleted = Neighbours::of_machine()?.deleted();
+    let is_deleted = |prefix: &str| deleted.iter().any(|id| id.starts_with(prefix));
+    let (mut uses, _) = in_use(None);
+    uses.retain(|known| !known.cluster().is_some_and(is_deleted));
+    Ok(config.first_conflict(&uses).map(|conflict| conflict.range))
+}
+
+/// The first of these ranges that another cluster on this machine has, be it running or stopped.
+pub fn range_of_neighbour(ranges: [Cidr; 2]) -> Result<Option<Cidr>> {
+    let others = Neighbours::of_machine()?.ranges();
+    Ok(ranges.into_iter().find(|range| others.iter().any(|other| other.overlaps(*range))))
+}
+
+/// A range of a cluster that something else on the machine uses.
+struct Conflict<'a> {
+    flag: &'static str,
+    range: Cidr,
+    known: &'a Use,
 }
 
 /// The machine's ranges with their interfaces, and all ranges that a new cluster avoids.
@@ -190,15 +214,15 @@ impl Config {
         Ok(config)
     }
 
-    /// Checks that the addresses which the cluster itself needs are free.
-    fn check_place(&self, uses: &[Use], taken: &[Cidr], neighbours: Option<&Neighbours>) -> Result<()> {
+    fn first_conflict<'a>(&self, uses: &'a [Use]) -> Option<Conflict<'a>> {
         let is_ours = |known: &Use| known.cluster().is_some_and(|id| self.id.starts_with(id)) || known.link.is_none();
         let mut others = uses.iter().filter(|known| !is_ours(known));
-        let Some((flag, range, known)) =
-            others.find_map(|known| self.is_hit(known).map(|(flag, range)| (flag, range, known)))
-        else {
-            return Ok(());
-        };
+        others.find_map(|known| self.is_hit(known).map(|(flag, range)| Conflict { flag, range, known }))
+    }
+
+    /// Checks that the addresses which the cluster itself needs are free.
+    fn check_place(&self, uses: &[Use], taken: &[Cidr], neighbours: Option<&Neighbours>) -> Result<()> {
+        let Some(Conflict { flag, range, known }) = self.first_conflict(uses) else { return Ok(()) };
         let link = known.link.as_deref().unwrap_or_default();
         let cluster = known.cluster().and_then(|id| neighbours?.data_dir(id));
         let whose = match cluster {

@@ -251,6 +251,9 @@ fn an_operators_deployment_comes_back_on_an_empty_machine() {
 
     // The new cluster has the usual port, so it gets a network of its own.
     cluster.stead("delete").ok();
+    // A stopped cluster with the same ranges does not keep them from the successor.
+    cluster.start("").ok();
+    cluster.stead("down").ok();
     let site = crate::site::Site::without_cluster("application-site");
     let new = &site.cluster;
     let recover = format!(
@@ -261,7 +264,8 @@ fn an_operators_deployment_comes_back_on_an_empty_machine() {
     let too_early = new.sh(&format!("{recover} 2>&1"));
     assert!(too_early.code != 0 && too_early.out.contains("makes room for it"), "{too_early}");
     new.sh("on server stead delete --data-dir data").ok();
-    assert!(!new.sh(&recover).says("All steps are taken").contains("no pod gets its old address"));
+    let said = new.sh(&recover).says("All steps are taken");
+    assert!(said.contains("needs other ranges to run beside this one") && !said.contains("its old address"), "{said}");
     // An interrupted run may not have written it yet.
     new.sh(&format!("rm $KUBECONFIG && {recover}")).says("nothing to recover");
     has(new, "deploy/wiki", "first");

@@ -196,6 +196,40 @@ fn a_single_machine_gets_back_its_store_and_a_volume() {
 }
 
 #[test]
+fn a_recovery_says_what_the_ranges_of_another_cluster_mean_for_it() {
+    let cluster = &Cluster::up("recover-beside");
+    cluster.kubectl("create configmap old").ok();
+    cluster.stead("backup all.tar --volumes").ok();
+    cluster.stead("delete --yes").ok();
+    let recover = "stead recover --from all.tar --lost node-0 --data-dir new";
+    let plan = || cluster.sh(&format!("{recover} --dry-run"));
+    // On the old port, the recovery would take it for the lost server.
+    let flags = cluster.flags().replace(&format!("--api-port {}", cluster.api_port), "--api-port 0");
+    let start_other = || cluster.sh(&format!("stead up {flags}")).ok();
+
+    start_other();
+    plan().says("the cluster will not start, because 10.");
+    cluster.stead("down").ok();
+    plan().says("needs other ranges to run beside this one");
+
+    // A start removes what a cluster without a data directory has left on the machine.
+    start_other();
+    cluster.sh("stead down --keep-containers --data-dir data && mv data/cluster.json kept.json").ok();
+    // The kernel removes the link of the server's DNS a little after its process.
+    cluster.eventually("! ip link show s$(jq -r .id kept.json)dns");
+    let said = plan().ok();
+    cluster.sh("mv kept.json data/cluster.json").ok();
+    assert!(!said.contains("on this machine,") && !said.contains("other ranges"), "{said}");
+
+    start_other();
+    let refusal = cluster.sh(&format!("{recover} --yes")).fails();
+    assert!(refusal.contains("get it running with `stead up`") && refusal.contains("is in use"), "{refusal}");
+    cluster.sh("stead delete --yes --data-dir data && mv new data").ok();
+    cluster.start("").ok();
+    cluster.kubectl("get configmap old").ok();
+}
+
+#[test]
 fn no_script_takes_a_backup_unasked_while_newer_data_may_be_out_of_reach() {
     let rack = Rack::bare("recovery-unseen");
     let cluster = &rack.cluster;

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
-use stead_api::{Key, LabelSelector};
+use stead_api::{Cidr, Key, LabelSelector};
 use stead_cli::flags::Recover;
 use stead_client::Client;
 use stead_control::facts::cluster;
@@ -14,7 +14,7 @@ use stead_json::json;
 use stead_kinds::stead::repository::RepositorySpec;
 use stead_recovery::findings::Here;
 use stead_recovery::plan::Wishes;
-use stead_serve::config::{Config, neighbours};
+use stead_serve::config::{Config, is_avoided, neighbours, range_of_neighbour, refused_range};
 use stead_transfer::layout::Layout;
 
 use super::Look;
@@ -107,16 +107,42 @@ pub fn flags_to_keep_ranges(dir: &Path, record: &Path) -> Vec<String> {
 
 /// `record` has the files of the backup of the cluster, if there is one.
 pub fn remark_on_addresses(dir: &Path, catalog: &Catalog, record: &Path) -> Option<String> {
-    let range = if record.exists() {
-        config_of_copy(dir, record)?.pod_cidr
-    } else {
-        layout_of(catalog)?.settings.get("podCidr")?.as_str()?.parse().ok()?
-    };
-    // An interrupted run has taken the range itself.
-    let is_taken = Config::read(dir).ok()?.is_none() && stead_serve::config::is_taken(range).ok()?;
-    is_taken.then(|| {
-        format!("no pod gets its old address, because {range} is in use on this machine, perhaps by another cluster")
-    })
+    // An interrupted run has taken the ranges itself.
+    if Config::read(dir).ok()?.is_some() {
+        return None;
+    }
+    let in_use = |range: Cidr| format!("{range} is in use on this machine, perhaps by another cluster");
+    let renumbered = |range: Cidr| format!("no pod gets its old address, because {}", in_use(range));
+    if let Some(config) = config_of_copy(dir, record) {
+        return is_avoided(config.pod_cidr).ok()?.then(|| renumbered(config.pod_cidr));
+    }
+    let [services, pods] = lost_ranges(catalog, record)?;
+    match refused_range(services, pods).ok()? {
+        Some(range) if record.exists() => Some(format!(
+            "the cluster will not start, because {}. Free the range first, or afterwards give the cluster others with \
+             `stead up`, which changes the addresses of its pods and Services",
+            in_use(range)
+        )),
+        // `start_like_lost` gives up both ranges if one is refused.
+        Some(range) => Some(renumbered(range)),
+        None => {
+            let range = range_of_neighbour([services, pods]).ok()??;
+            Some(format!(
+                "another cluster on this machine has {range} too, and needs other ranges to run beside this one"
+            ))
+        }
+    }
+}
+
+/// The lost cluster's ranges of Services and of pods. `None` for a server without nodes, which does not route them.
+fn lost_ranges(catalog: &Catalog, record: &Path) -> Option<[Cidr; 2]> {
+    if record.exists() {
+        let config = Config::read(record).ok()?.filter(|config| config.nodes > 0)?;
+        return Some([config.service_cidr, config.pod_cidr]);
+    }
+    let settings = &layout_of(catalog)?.settings;
+    let range_of = |setting: &str| settings.get(setting)?.as_str()?.parse().ok();
+    Some([range_of("serviceCidr")?, range_of("podCidr")?])
 }
 
 fn layout_of(catalog: &Catalog) -> Option<&Layout> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use stead_cli::flags::{Recover, Restore, Token};
 use stead_client::Client;
 use stead_io::addresses::is_local;
@@ -30,11 +30,13 @@ use crate::terminal::progress;
 /// A node renews its Lease every 10 seconds. The pods of a deleted Node go 40 seconds later, which is after its fence.
 const SILENCE_MIN: Duration = Duration::from_secs(25);
 const POLL_EVERY: Duration = Duration::from_millis(500);
+/// The server's refusal may name flags, and `stead recover` does not have those.
+const NO_START: &str = "the server does not start; get it running with `stead up`, and then run this command again";
 
 pub fn take(asked: &Recover, look: &Look, step: &Step) -> Result<()> {
     let dir = &asked.cluster.data_dir;
     match step {
-        Step::Start => restart_around(dir, &[], || Ok(()))?,
+        Step::Start => restart_around(dir, &[], || Ok(())).context(NO_START)?,
         Step::RepairStore { .. } => {
             if let Some(repair) = Repair::plan(dir)? {
                 tell!("the old files of the store are in {}", repair.perform()?.display());
@@ -105,10 +107,14 @@ fn restore(look: &Look, restore: &Restore) -> Result<()> {
         timeline::note_restore(record, Vec::from_iter(BTreeSet::from_iter(addresses)))?;
         refuse_second_cluster(record)
     };
-    restart_around(dir, &look.flags, || {
+    let mut is_restored = false;
+    let started = restart_around(dir, &look.flags, || {
         restore::from_place(restore, Some(&look.catalog), &guard)?;
-        drop_foreign_address(dir)
-    })?;
+        drop_foreign_address(dir)?;
+        is_restored = true;
+        Ok(())
+    });
+    started.map_err(|error| if is_restored { error.context(NO_START) } else { error })?;
     // Only a single server can get other ranges, which it needs if the old data directory is still on this machine.
     if look.found.is_ha {
         restart_around(dir, &["--ha=true".into()], || Ok(()))?;
