@@ -4,6 +4,7 @@ mod backup;
 mod copies;
 mod moves;
 mod preload;
+mod reservations;
 mod restore;
 mod snapshots;
 mod version1;
@@ -22,8 +23,8 @@ use stead_transfer::protocol::{Answer, LiveVolumes, Order};
 
 use self::copies::Copier;
 use self::moves::Mover;
+pub(crate) use self::reservations::Reservations;
 use self::restore::Restorer;
-pub(crate) use self::snapshots::Reservations;
 use crate::session::{Route, failure_of, greet};
 use crate::{Server, host, refill, runner};
 
@@ -163,6 +164,7 @@ impl<'a> Machine<'a> {
                 )?;
                 return Ok(Answer::BackedUp(Box::new(made)));
             }
+            Order::ReserveVolumes(names) => self.restorer.reserve(names)?,
             Order::Fetch(order) => self.restorer.fetch(order)?,
             Order::Install { node, name } => self.restorer.install(&node, &name)?,
             Order::CheckRefill(order) => refill::check(&order, host(server, &order.node)?, &server.snapshot())?,

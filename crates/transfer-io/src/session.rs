@@ -9,7 +9,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use stead_client::Client;
 use stead_io::channel::{Channel, Frame, Watcher};
-use stead_transfer::protocol::{Answer, Hello, Order, VERSION, VERSION_WITHOUT_PRELOAD};
+use stead_transfer::protocol::{Answer, FIRST_VERSION_WITH_HELLO, Hello, Order, VERSION};
 use stead_transfer::{Failure, FailureKind};
 
 /// The last part of the path at which a machine takes sessions.
@@ -57,7 +57,7 @@ pub fn failure_of(error: &anyhow::Error) -> Failure {
 pub fn greet(channel: &Channel) -> Result<u32> {
     channel.send(&Hello { version: VERSION })?;
     let Hello { version } = channel.frame()?.message()?;
-    ensure!(version >= VERSION_WITHOUT_PRELOAD, "version {version} of the protocol is not served at this route");
+    ensure!(version >= FIRST_VERSION_WITH_HELLO, "version {version} of the protocol is not served at this route");
     Ok(version)
 }
 
@@ -80,8 +80,11 @@ impl Session {
     }
 
     pub fn call(&mut self, order: Order, watcher: Watcher) -> Result<Answer> {
-        let can_preload = matches!(self, Session::Current { version, .. } if *version > VERSION_WITHOUT_PRELOAD);
-        if matches!(order, Order::Preload { .. }) && !can_preload {
+        let version = match self {
+            Session::Current { version, .. } => *version,
+            Session::Version1(_) => 1,
+        };
+        if order.is_left_out_in(version) {
             return Ok(Answer::Done);
         }
         self.send(order)?;

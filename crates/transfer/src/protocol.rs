@@ -23,9 +23,9 @@ use crate::manifest::{Manifest, Volume};
 use crate::repository::{Access, Backup, Report, Retention};
 use crate::{Failure, FailureKind, Result};
 
-/// Version 1 had no [`Hello`], and routes of its own. Version 2 had no [`Order::Preload`].
-pub const VERSION: u32 = 3;
-pub const VERSION_WITHOUT_PRELOAD: u32 = 2;
+/// Version 1 had no [`Hello`], and routes of its own. [`Order::is_left_out_in`] has the other differences.
+pub const VERSION: u32 = 4;
+pub const FIRST_VERSION_WITH_HELLO: u32 = 2;
 
 /// Each side names the newest version that it knows, and both speak the older one.
 #[derive(Serialize, Deserialize)]
@@ -78,6 +78,8 @@ pub enum Order {
         access: Access,
         retention: Option<Retention>,
     },
+    /// Keeps other restores from these volumes until the session ends, whichever server they run on.
+    ReserveVolumes(Vec<String>),
     /// Reads members of a backup into directories that have no place yet, and puts static volumes back.
     Fetch(Fetch),
     /// The same for a snapshot that a node of this machine holds. An earlier release refuses this order.
@@ -117,6 +119,17 @@ pub enum Order {
         #[serde(default)]
         of_snapshots: bool,
     },
+}
+
+impl Order {
+    /// Whether a machine with this version does its work without this order, which it does not know.
+    pub fn is_left_out_in(&self, version: u32) -> bool {
+        match self {
+            Order::Preload { .. } => version < 3,
+            Order::ReserveVolumes(_) => version < 4,
+            _ => false,
+        }
+    }
 }
 
 #[derive(Clone, Serialize, Deserialize)]

@@ -3,28 +3,45 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use stead_backup_format::static_volumes::StaticVolumes;
 use stead_backup_restic::{Member, Task};
 use stead_file_tree::copy::Copies;
 use stead_host::CopyPause;
 use stead_host::workspace::Workspace;
 use stead_io::channel::Channel;
+use stead_transfer::FailureKind;
 use stead_transfer::manifest::Manifest;
 use stead_transfer::protocol::{Fetch, Refill};
 
+use super::reservations::Reservation;
 use crate::{Server, host, refill, repository};
+
+/// A script may run a restore again as soon as it has killed it.
+const KILLED_SESSION_ENDS_WITHIN: Duration = Duration::from_secs(3);
 
 pub struct Restorer<'a> {
     server: &'a dyn Server,
     channel: &'a Channel,
     workspace: Option<Workspace>,
+    reservations: Vec<Reservation<'a>>,
 }
 
 impl<'a> Restorer<'a> {
     pub fn new(server: &'a dyn Server, channel: &'a Channel) -> Restorer<'a> {
-        Restorer { server, channel, workspace: None }
+        Restorer { server, channel, workspace: None, reservations: Vec::new() }
+    }
+
+    pub fn reserve(&mut self, volumes: Vec<String>) -> Result<()> {
+        let Some(reservation) = self.server.transfers().reservations.take(volumes, KILLED_SESSION_ENDS_WITHIN) else {
+            bail!(FailureKind::Busy.because(
+                "another restore is under way, perhaps on another server; one that is suspended or cut off gives way after 30 s"
+            ));
+        };
+        self.reservations.push(reservation);
+        Ok(())
     }
 
     fn workspace(&mut self) -> Result<&Workspace> {

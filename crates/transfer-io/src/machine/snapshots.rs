@@ -1,7 +1,5 @@
 //! The snapshots of a group on this machine, and their upload into a repository.
 
-use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -14,35 +12,26 @@ use stead_transfer::FailureKind;
 use stead_transfer::protocol::{MemberCopy, SaveSnapshots};
 
 use super::preload::ledger_of;
+use super::reservations::Reservation;
 use crate::{Server, host, repository};
 
 /// A joined machine may get an order before the objects that it is about.
 const OBJECT_ARRIVES_WITHIN: Duration = Duration::from_secs(600);
 
-/// The names of the snapshots that sessions write. That of a deposed leader may outlast the start of the next one's.
-#[derive(Default)]
-pub struct Reservations(Mutex<BTreeSet<String>>);
-
-impl Reservations {
-    fn names(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// No other session writes these snapshots until this is dropped.
 pub struct Snapshots<'a> {
     server: &'a dyn Server,
     pub members: Vec<MemberCopy>,
+    _reservation: Reservation<'a>,
 }
 
 impl<'a> Snapshots<'a> {
     pub fn reserve(server: &'a dyn Server, members: Vec<MemberCopy>) -> Result<Snapshots<'a>> {
-        let mut reserved = server.transfers().reservations.names();
-        if members.iter().any(|member| reserved.contains(&member.to)) {
+        let names = members.iter().map(|member| member.to.clone()).collect();
+        let Some(reservation) = server.transfers().reservations.take(names, Duration::ZERO) else {
             bail!(FailureKind::Busy.because("an earlier attempt has not ended"));
-        }
-        reserved.extend(members.iter().map(|member| member.to.clone()));
-        Ok(Snapshots { server, members })
+        };
+        Ok(Snapshots { server, members, _reservation: reservation })
     }
 
     pub fn begin_copy(&self, member: &MemberCopy, copies: &mut Copies) -> Result<()> {
@@ -56,15 +45,6 @@ impl<'a> Snapshots<'a> {
         let Some(upload) = &member.upload else { return Ok(copies.add(&from, &to)?) };
         let ledger = ledger_of(self.server, &member.node, &member.from, &upload.repository)?;
         Ok(copies.add_without(&from, &thin_path(&to), upload.excluded.clone(), Some(ledger))?)
-    }
-}
-
-impl Drop for Snapshots<'_> {
-    fn drop(&mut self) {
-        let mut reserved = self.server.transfers().reservations.names();
-        for member in &self.members {
-            reserved.remove(&member.to);
-        }
     }
 }
 
