@@ -17,6 +17,8 @@ use crate::target::Target;
 
 /// A label of VolumeSnapshots: the name under which a restore has kept the data that it replaced.
 pub const UNDO: &str = "stead.local/undo";
+/// Ends the name of an undo that was taken after an interrupted restore without one.
+pub const MIXED: &str = "-mixed";
 /// On a volume: the time of its last backup of the cluster, if the hook before-snapshot of its set has failed in that.
 pub const HOOK_FAILED_AT: &str = "stead.local/last-backup-without-hook";
 /// On a claim that a restore has created: the name and the time of its backup, if that was in a repository.

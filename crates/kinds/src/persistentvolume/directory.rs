@@ -35,6 +35,8 @@ pub const LAST_BACKUP: &str = "stead.local/last-backup";
 pub const RESTORING: &str = "stead.local/restoring";
 /// Beside [`RESTORING`]: the command that finishes the restore.
 pub const RESTORE_COMMAND: &str = "stead.local/restore-command";
+/// Beside [`RESTORING`]: the run of `stead restore` that may remove the mark. One that finishes another replaces it.
+pub const RESTORE_RUN: &str = "stead.local/restore-run";
 pub const BEING_RESTORED: &str =
     "is being restored; if `stead restore` was interrupted, `stead status` has its command";
 

@@ -118,6 +118,52 @@ fn backup(cluster: &Cluster) {
 }
 
 #[test]
+fn two_servers_do_not_restore_one_claim_at_once() {
+    let rack = Rack::new("rival-restores", 1, "");
+    let cluster = &rack.cluster;
+    rack.start_servers("");
+    load_image(cluster, "a");
+    let mut set = manifest(cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(1);
+    roll_out(cluster, &set);
+    let write = |text: &str| cluster.kubectl(&format!("exec db-0 -- sh -c 'echo {text} > /data/rows'")).ok();
+    write("morning");
+    cluster.sh("on a stead backup sts/db --data-dir a").ok();
+    write("evening");
+    let restore = |server: &str| format!("on {server} stead restore sts/db --yes --data-dir {server}");
+
+    cluster.sh("mkfifo answer").ok();
+    let asking = "script -qfec 'on c stead restore sts/db --data-dir c' asking.log <> answer > /dev/null 2>&1 &";
+    cluster.sh(asking).ok();
+    cluster.eventually("grep 'Take these steps' asking.log");
+
+    // The first restore waits for this pod to go.
+    cluster.kubectl(r#"patch pod db-0 -p '{"metadata": {"finalizers": ["example.com/stay"]}}'"#).ok();
+    cluster.sh("on a sh -c 'stead restore sts/db --yes --data-dir a > first.log 2>&1 & echo $! > first.pid'").ok();
+    cluster.eventually("kubectl get pod db-0 -o yaml | grep deletionTimestamp");
+    let refusal = cluster.sh(&restore("b")).fails();
+    assert!(refusal.contains("claim default/data-db-0: another restore is under way"), "{refusal}");
+
+    cluster.sh("kill -STOP $(cat first.pid)").ok();
+    cluster.kubectl(r#"patch pod db-0 -p '{"metadata": {"finalizers": null}}'"#).ok();
+    cluster.eventually(&format!("{} > second.log", restore("b")));
+    cluster.eventually("kubectl exec db-0 -- grep morning /data/rows");
+    write("night");
+
+    // Neither of the overtaken commands touches the pod, its data or the undo.
+    let pod = cluster.value("pod db-0", "{.metadata.uid}");
+    cluster.sh("kill -CONT $(cat first.pid); echo y > answer").ok();
+    for log in ["first.log", "asking.log"] {
+        cluster.eventually(&format!("grep 'another restore has changed claim default/data-db-0 meanwhile' {log}"));
+    }
+    assert_eq!(cluster.value("pod db-0", "{.metadata.uid}"), pod);
+    cluster.kubectl("exec db-0 -- cat /data/rows").says("night");
+    let undone = cluster.sh("on b $(sed -n 's/^To undo this://p' second.log) --yes").ok();
+    assert!(!undone.contains("given up"), "{undone}");
+    cluster.eventually("kubectl exec db-0 -- grep evening /data/rows");
+}
+
+#[test]
 fn every_server_answers_alike_within_the_limits_of_etcd() {
     let rack = Rack::new("servers-api", 1, "--quota-backend-bytes 120000000");
     let cluster = &rack.cluster;

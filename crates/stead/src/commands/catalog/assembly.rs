@@ -21,8 +21,8 @@ use stead_kinds::stead::repository::RepositoryStatus;
 use stead_planner::application::objects_of;
 use stead_planner::claims::{Claims, key_of};
 use stead_planner::history::{RESTORED, Restore};
-use stead_planner::plan::{Plan, Source, claims_of, plan};
-use stead_planner::point::Form;
+use stead_planner::plan::{Doubt, Plan, Source, claims_of, plan};
+use stead_planner::point::{Form, MIXED};
 use stead_planner::selection::{Objects, controller, uses_claim};
 use stead_planner::target::Target;
 use stead_transfer::saved::{Saved, is_whole, node_of, overlay, volume_key};
@@ -124,7 +124,15 @@ impl Catalog {
         }
         remarks.extend(self.remark_on_namesakes());
         for (claim, Source { point, doubt }) in &plan.sources {
+            // An undo is meant to bring back what was given up.
+            let doubt = doubt.filter(|doubt| *doubt != Doubt::Undone || point.form != Form::Undo);
             remarks.extend(doubt.map(|doubt| format!("claim {claim} comes from {point}, {doubt}")));
+        }
+        let undos = plan.sources.values().filter(|source| source.point.form == Form::Undo);
+        if let Some(name) = undos.map(|source| &source.point.name).find(|name| name.ends_with(MIXED)) {
+            remarks.push(format!(
+                "{name} may have claims of DIFFERENT moments, because an interrupted restore with --no-undo came before it"
+            ));
         }
         // Without its record, the planner cannot know whose data such a backup has.
         let oldest =

@@ -51,11 +51,11 @@ pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Res
     // The pod cannot start before it has the lost volume, so it never sees claims of two moments.
     let take_along = || {
         notes::add_to_claim(client, &key_of(&asked.claim), Some(backup.time), left.clone())?;
-        along.replace_files()?;
+        let reserved = along.replace_files(|| Ok(()))?;
         if let Some(undo) = along.undo.as_ref().filter(|_| !asked.along.is_empty()) {
             complain!("the earlier files of {} are kept as {undo}; see `stead backups`", asked.along.join(" and "));
         }
-        along.release()
+        along.release(reserved)
     };
     if let Some(access) = entry.repository() {
         let fetch = Fetch {

@@ -52,6 +52,7 @@ pub fn run(asked: &Restore, target: Target) -> Result<()> {
     ensure!(turn.try_lock().is_ok(), "another restore or a recovery is under way on this machine; nothing was changed");
     // The question may have waited for hours.
     let work = Work::plan(client, &catalog, asked)?;
+    shown.in_place.require_first().context("nothing was changed")?;
     ensure!(work.steps == shown.steps, "the plan has changed meanwhile, so nothing was changed; run this again");
     work.perform(client, &mut directories)?;
     notes::spread(client, asked.credentials.as_deref())?;
@@ -314,7 +315,7 @@ impl<'a> Work<'a> {
             Some(closure) if !self.existing.is_empty() => apart::create(client, closure)?,
             closure => part.closure = closure,
         }
-        self.in_place.replace_files()?;
+        let reserved = self.in_place.replace_files(|| Ok(()))?;
         if !self.existing.is_empty() {
             addresses::reserve(client, self.old_addresses(), &Objects::new())
                 .context("the pods wait until this command is run again")?;
@@ -334,7 +335,7 @@ impl<'a> Work<'a> {
                 bail!("claim {claim} was not created; run this again");
             }
         }
-        self.in_place.release()?;
+        self.in_place.release(reserved)?;
         created
     }
 

@@ -2,7 +2,8 @@
 //!
 //! Guarantees: all data is read while the pods still run. No file is replaced before all old files are in snapshots.
 //! From then until every claim has its data, the volumes take no pod and are in no backup, also if this is killed. No
-//! workload is scaled or changed, so no policy deletes a claim and no operator works against the restore.
+//! workload is scaled or changed, so no policy deletes a claim and no operator works against the restore. The nodes
+//! admit one restore of a volume at a time, and a run that another has overtaken since its plan changes nothing more.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -14,18 +15,18 @@ use stead_client::Client;
 use stead_control::facts::list;
 use stead_control::names::{NODE, POD, SNAPSHOT};
 use stead_json::{Value, json};
-use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, RESTORE_COMMAND, RESTORING};
+use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, RESTORE_COMMAND, RESTORE_RUN, RESTORING};
 use stead_kinds::persistentvolume::identity::Record;
 use stead_kinds::pod::placement::tolerates;
 use stead_kinds::statefulset::addresses::{POD_ADDRESSES, of_replica};
 use stead_planner::claims::{key_of, name_of};
-use stead_planner::point::UNDO;
+use stead_planner::point::{MIXED, UNDO};
 use stead_planner::selection::{Objects, uses_claim};
 use stead_transfer::saved::node_of;
 
 use super::MANAGER;
 use super::claim_data::ClaimData;
-use super::refill::{Fetched, Receiver};
+use super::refill::{Fetched, Receiver, Reserved};
 use crate::commands::catalog::entry::Entry;
 use crate::commands::catalog::local::{self, COORDINATION, OWNER_STATUS};
 use crate::complain;
@@ -43,7 +44,7 @@ pub struct InPlace<'a> {
     claims: Vec<(Receiver, Filling<'a>)>,
     /// The name of the snapshots with today's files, or `None` if those are given up.
     pub undo: Option<String>,
-    /// It differs from `undo` if this run finishes an interrupted one.
+    /// It names this run, and differs from `undo` if this run finishes an interrupted one.
     new_name: String,
     /// What finishes this restore after an interruption.
     pub command: Option<String>,
@@ -74,11 +75,27 @@ struct Undo<'a> {
     name: &'a str,
     claim: &'a Key,
     data: String,
+    /// Whether no interrupted restore has kept its pods away.
+    was_in_use: bool,
 }
 
 impl Undo<'_> {
     fn key(&self) -> Key {
         Key::new(SNAPSHOT, &self.claim.namespace, &format!("{}-{}", self.name, self.claim.name))
+    }
+
+    /// For a snapshot beside that of an interrupted run.
+    fn remark_on_later_files(&self) -> String {
+        let Undo { name, claim, was_in_use, .. } = self;
+        let cause =
+            if *was_in_use { "and its pods may have WRITTEN to it" } else { "perhaps only through that restore" };
+        format!(
+            "claim {} has changed since the interrupted restore began, {cause}. The undo goes back to before that \
+             restore, and `stead restore pvc/{} -n {} --backup {name}` to what was there after it",
+            name_of(claim),
+            claim.name,
+            claim.namespace
+        )
     }
 }
 
@@ -96,7 +113,10 @@ impl<'a> InPlace<'a> {
             claims.push((receiver, *filling));
         }
         let now = stead_io::clock::now().strftime("%Y%m%d-%H%M%S");
-        let new_name = format!("undo-{now}-{:04x}", stead_io::random::number()? as u16);
+        let mut new_name = format!("undo-{now}-{:04x}", stead_io::random::number()? as u16);
+        if claims.iter().any(|(receiver, _)| mark_of(&receiver.volume) == Some("")) {
+            new_name += MIXED;
+        }
         // After an interruption, the snapshots of the first run have the files from before it.
         let marks = claims.iter().filter_map(|(receiver, _)| mark_of(&receiver.volume));
         let undo = marks.filter(|name| !name.is_empty()).min().map_or_else(|| new_name.clone(), str::to_owned);
@@ -166,71 +186,116 @@ impl<'a> InPlace<'a> {
         Ok(obstacles)
     }
 
-    /// The pods stay down until [`InPlace::release`].
-    pub fn replace_files(&self) -> Result<()> {
-        let mut fetched: Vec<Fetched> = Vec::new();
-        for (receiver, filling) in &self.claims {
-            fetched.push(receiver.fetch(self.client, filling.data(&name_of(&receiver.claim))?)?);
+    /// Fails if another restore has touched a claim since this one was planned.
+    pub fn require_first(&self) -> Result<()> {
+        for (receiver, _) in &self.claims {
+            let volume = self.client.object(&receiver.volume_key)?;
+            ensure!(volume.is_none_or(|volume| receiver.has_same_restores(&volume)), "{}", receiver.overtaken());
         }
-        let require_unmoved = || self.claims.iter().try_for_each(|(receiver, _)| receiver.require_unmoved(self.client));
+        Ok(())
+    }
+
+    /// The pods stay down until [`InPlace::release`]. `require_plan` fails if the caller's plan is out of date; it runs
+    /// before the pods are stopped, and again before the first file is replaced.
+    pub fn replace_files(&self, require_plan: impl Fn() -> Result<()>) -> Result<Reserved> {
+        let (reserved, fetched) = self.fetch().context("no file was replaced")?;
+        require_plan().context("no file was replaced")?;
         let snapshots = self.snapshots()?;
         let prepare = || {
-            require_unmoved()?;
+            self.mark()?;
             let stopped = self.stop_pods()?;
             self.keep_files(&snapshots, &stopped)?;
-            require_unmoved()
+            require_plan()?;
+            self.require_unchanged()
         };
         if let Err(error) = prepare() {
-            if self.claims.iter().all(|(receiver, _)| mark_of(&receiver.volume).is_none()) {
-                self.release()?;
+            let is_first_run = self.claims.iter().all(|(receiver, _)| mark_of(&receiver.volume).is_none());
+            // A run that has taken this one over uses the same snapshots.
+            if is_first_run && self.unmark()?.is_none() {
                 snapshots.iter().try_for_each(|snapshot| self.client.delete_object(&snapshot.key()))?;
             }
             return Err(error.context("no file was replaced"));
         }
-        for Undo { name, claim, .. } in snapshots.iter().filter(|snapshot| Some(snapshot.name) != self.undo.as_deref())
-        {
-            complain!(
-                "stead: claim {} has changed since the interrupted restore began; `stead restore pvc/{} -n {} --backup \
-                 {name}` brings back today's files",
-                name_of(claim),
-                claim.name,
-                claim.namespace
-            );
+        for later in snapshots.iter().filter(|snapshot| Some(snapshot.name) != self.undo.as_deref()) {
+            complain!("stead: {}", later.remark_on_later_files());
         }
         for ((receiver, _), data) in self.claims.iter().zip(fetched) {
             if let Err(error) = receiver.refill(self.client, data, true) {
                 let volume = self.client.object(&receiver.volume_key);
-                if volume.is_ok_and(|volume| volume.as_ref().and_then(mark_of).is_none()) {
-                    return Err(error.context("another restore has ended meanwhile, and its pods run on its data"));
+                if volume.is_ok_and(|volume| volume.is_some_and(|volume| !self.has_marked(&volume))) {
+                    return Err(error.context(receiver.overtaken()));
                 }
                 return Err(error.context("the pods wait until this command is run again"));
             }
         }
-        Ok(())
+        Ok(reserved)
     }
 
-    pub fn release(&self) -> Result<()> {
-        self.mark(None)
+    /// Reads all data while the pods still run.
+    fn fetch(&self) -> Result<(Reserved, Vec<Fetched>)> {
+        let mut reserved = Reserved::take(self.client, self.claims.iter().map(|(receiver, _)| receiver))?;
+        self.require_first()?;
+        let mut fetched = Vec::new();
+        for (receiver, filling) in &self.claims {
+            fetched.push(receiver.fetch(self.client, filling.data(&name_of(&receiver.claim))?)?);
+        }
+        self.require_unchanged()?;
+        reserved.require_held()?;
+        Ok((reserved, fetched))
     }
 
-    /// Fails if a restore on another server has marked a volume meanwhile.
-    fn mark(&self, value: Option<&str>) -> Result<()> {
-        let patch = json!({"metadata": {"annotations": {RESTORING: value, RESTORE_COMMAND: value.and(self.command.as_deref())}}});
+    fn require_unchanged(&self) -> Result<()> {
+        self.claims.iter().try_for_each(|(receiver, _)| receiver.require_unchanged(self.client))
+    }
+
+    /// Lets the pods start, unless a claim has lost its new data again: a set replaces a deleted claim by an empty one.
+    pub fn release(&self, _reserved: Reserved) -> Result<()> {
         for (receiver, _) in &self.claims {
-            let expected = [None, mark_of(&receiver.volume), Some(self.undo.as_deref().unwrap_or_default())];
-            let change = |now: &Value| expected.contains(&mark_of(now)).then(|| patch.clone());
-            let is_marked = self.client.change_object(&receiver.volume_key, &receiver.volume, change)?;
             ensure!(
-                is_marked || value.is_none(),
-                "claim {} is gone, or another restore has it",
+                receiver.has_same_claim(self.client)?,
+                "claim {} was deleted during the restore; run this again when it is gone or made anew",
                 name_of(&receiver.claim)
             );
+        }
+        match self.unmark()? {
+            Some(receiver) => bail!(receiver.overtaken()),
+            None => Ok(()),
+        }
+    }
+
+    fn mark(&self) -> Result<()> {
+        let undo = self.undo.as_deref().unwrap_or_default();
+        let annotations = json!({RESTORING: undo, RESTORE_COMMAND: self.command, RESTORE_RUN: self.new_name});
+        let patch = json!({"metadata": {"annotations": annotations}});
+        for (receiver, _) in &self.claims {
+            let change = |now: &Value| receiver.has_same_restores(now).then(|| patch.clone());
+            let is_marked = self.client.change_object(&receiver.volume_key, &receiver.volume, change)?;
+            ensure!(is_marked, "claim {} is gone, or another restore has it", name_of(&receiver.claim));
         }
         Ok(())
     }
 
+    fn has_marked(&self, volume: &Value) -> bool {
+        mark_of(volume).is_some() && volume["metadata"]["annotations"][RESTORE_RUN] == *self.new_name
+    }
+
+    /// Removes the marks of this run. Returns a claim that another run has marked or restored, if there is one.
+    fn unmark(&self) -> Result<Option<&Receiver>> {
+        let patch = json!({"metadata": {"annotations": {RESTORING: null, RESTORE_COMMAND: null, RESTORE_RUN: null}}});
+        let mut overtaken = None;
+        for (receiver, _) in &self.claims {
+            let change = |now: &Value| self.has_marked(now).then(|| patch.clone());
+            let was_own = self.client.change_object(&receiver.volume_key, &receiver.volume, change)?;
+            if !was_own
+                && self.client.object(&receiver.volume_key)?.is_some_and(|now| !receiver.has_same_restores(&now))
+            {
+                overtaken = Some(receiver);
+            }
+        }
+        Ok(overtaken)
+    }
+
     fn stop_pods(&self) -> Result<Objects> {
-        self.mark(Some(self.undo.as_deref().unwrap_or_default()))?;
         let pods = self.pods()?;
         for key in pods.keys().rev() {
             self.client.delete_object(key)?;
@@ -256,12 +321,13 @@ impl<'a> InPlace<'a> {
             if !has_files(volume) {
                 continue;
             }
-            let undo = Undo { name, claim, data: data_in(&self.client.object(volume_key)?.unwrap_or_default()) };
+            let data = data_in(&self.client.object(volume_key)?.unwrap_or_default());
+            let undo = Undo { name, claim, data, was_in_use: mark_of(volume).is_none() };
             // The interrupted run may have released the claim to its pods, or the claim has got other data since.
             if let Some(earlier) = self.client.object(&undo.key())?
                 && (mark_of(volume) != Some(name) || earlier["metadata"]["annotations"][UNDO_OF] != *undo.data)
             {
-                all.push(Undo { name: &self.new_name, claim, data: undo.data.clone() });
+                all.push(Undo { name: &self.new_name, data: undo.data.clone(), ..undo });
             }
             all.push(undo);
         }
@@ -269,7 +335,7 @@ impl<'a> InPlace<'a> {
     }
 
     fn keep_files(&self, snapshots: &[Undo], stopped: &Objects) -> Result<()> {
-        for undo @ Undo { name, claim, data } in snapshots {
+        for undo @ Undo { name, claim, data, .. } in snapshots {
             let key = undo.key();
             let mut snapshot = json!({"apiVersion": stead_control::snapshot::API_VERSION, "kind": "VolumeSnapshot",
                 "metadata": {"namespace": &*key.namespace, "name": &*key.name, "labels": {UNDO: name},

@@ -287,8 +287,9 @@ fn adapt_volume(volume: &mut Value, place: Option<&PathBuf>, heir: Option<&str>,
         put(annotations, name, None);
     }
     if place.is_some() {
-        put(annotations, directory::RESTORING, None);
-        put(annotations, directory::RESTORE_COMMAND, None);
+        for name in [directory::RESTORING, directory::RESTORE_COMMAND, directory::RESTORE_RUN] {
+            put(annotations, name, None);
+        }
     }
     if is_lost(&annotations[COPY_FROM]) {
         annotations[COPY_FROM] = json!(heir);

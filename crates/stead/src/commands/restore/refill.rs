@@ -3,6 +3,8 @@
 //! Guarantees: the data is read into a directory beside the volume, and the node lets the two change places in one
 //! step. So the claim has all of its old files or all of the backup's, whenever this ends. No pod has it at that step.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context, Result, ensure};
 use stead_api::{Key, Quantity};
 use stead_cli::flags::Restore;
@@ -11,7 +13,7 @@ use stead_control::names::{CLAIM, NODE, VOLUME};
 use stead_host::workspace;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::ENFORCE_SIZE;
-use stead_kinds::persistentvolume::directory::DIRECTORY_MADE;
+use stead_kinds::persistentvolume::directory::{DIRECTORY_MADE, RESTORE_RUN, RESTORING};
 use stead_kinds::persistentvolume::identity::{NOTICE, Record};
 use stead_planner::claims::name_of;
 use stead_transfer::protocol::{Fetch, Order, Refill};
@@ -28,7 +30,7 @@ use crate::commands::catalog::notes;
 use crate::commands::volume::dismiss::is_undecided;
 use crate::complain;
 
-/// On a volume: when `stead restore --claim` has last replaced its files.
+/// On a volume: when `stead restore` has last replaced its files.
 const LAST_RESTORE: &str = "stead.local/last-restore";
 
 pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
@@ -37,6 +39,7 @@ pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
     let target = Key::new(CLAIM, into_namespace, asked.into_claim.as_deref().unwrap_or(name));
     let workspace = backup::workspace_with_server(client.data_dir)?;
     let receiver = Receiver::find(client, &target)?;
+    let _reserved = Reserved::take(client, [&receiver])?;
     let node = &receiver.order.node;
     let mut session = Session::of_command(client.data_dir, node)?;
     session.send(Order::CheckRefill(Refill { may_overwrite: asked.overwrite, ..receiver.order.clone() }))?;
@@ -57,6 +60,7 @@ pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
         _ => None,
     };
     let fetched = receiver.fetch(client, data)?;
+    receiver.require_unchanged(client)?;
     if let Some(closure) = closure {
         apart::create(client, closure)?;
     }
@@ -78,6 +82,39 @@ pub struct Fetched {
     session: Session,
     workspace: Option<workspace::Workspace>,
     time: Option<jiff::Timestamp>,
+}
+
+/// The nodes of some claims admit no other restore of them until this is dropped, or its process ends.
+pub struct Reserved {
+    sessions: Vec<Session>,
+}
+
+impl Reserved {
+    pub fn take<'a>(client: Client, receivers: impl IntoIterator<Item = &'a Receiver>) -> Result<Reserved> {
+        let mut by_node: BTreeMap<&str, Vec<&Receiver>> = BTreeMap::new();
+        for receiver in receivers {
+            by_node.entry(&receiver.order.node).or_default().push(receiver);
+        }
+        let mut sessions = Vec::new();
+        for (node, receivers) in by_node {
+            let volumes = receivers.iter().map(|receiver| receiver.order.volume.clone()).collect();
+            let claims = Vec::from_iter(receivers.iter().map(|receiver| receiver.shown())).join(", ");
+            let mut session = Session::of_command(client.data_dir, node)
+                .with_context(|| format!("{claims}: node {node} is out of reach"))?;
+            session.call(Order::ReserveVolumes(volumes), &mut |_| Ok(())).context(claims)?;
+            sessions.push(session);
+        }
+        Ok(Reserved { sessions })
+    }
+
+    /// A node ends the session of a command that has been silent for a while.
+    pub fn require_held(&mut self) -> Result<()> {
+        for session in &mut self.sessions {
+            let answer = session.call(Order::ReserveVolumes(Vec::new()), &mut |_| Ok(()));
+            answer.context("this command was suspended or cut off from a node; run it again")?;
+        }
+        Ok(())
+    }
 }
 
 impl Receiver {
@@ -114,11 +151,30 @@ impl Receiver {
     }
 
     /// Reading a backup may take hours.
-    pub fn require_unmoved(&self, client: Client) -> Result<()> {
-        let now = Receiver::find(client, &self.claim)?.order;
-        let is_same = now.node == self.order.node && now.claim_uid == self.order.claim_uid;
+    pub fn require_unchanged(&self, client: Client) -> Result<()> {
+        let now = Receiver::find(client, &self.claim)?;
+        let is_same = now.order.node == self.order.node && now.order.claim_uid == self.order.claim_uid;
         ensure!(is_same, "{} was moved or made anew meanwhile; run this again", self.shown());
+        let is_refilled = last_restore_of(&now.volume) != last_restore_of(&self.volume);
+        ensure!(!is_refilled, "{}", self.overtaken());
         Ok(())
+    }
+
+    /// Whether nobody has deleted the claim since it was read.
+    pub fn has_same_claim(&self, client: Client) -> Result<bool> {
+        let Some(claim) = client.object(&self.claim)? else { return Ok(false) };
+        Ok(claim["metadata"]["uid"] == *self.order.claim_uid && claim["metadata"]["deletionTimestamp"].is_null())
+    }
+
+    /// Whether no other restore has begun, gone on or ended since the volume was read.
+    pub fn has_same_restores(&self, volume: &Value) -> bool {
+        let is_same =
+            |name: &str| volume["metadata"]["annotations"][name] == self.volume["metadata"]["annotations"][name];
+        [RESTORING, RESTORE_RUN, LAST_RESTORE].into_iter().all(is_same)
+    }
+
+    pub fn overtaken(&self) -> String {
+        format!("another restore has changed {} meanwhile; look at its data before you restore it again", self.shown())
     }
 
     fn shown(&self) -> String {
@@ -179,6 +235,10 @@ impl Receiver {
         client.patch_object(&self.volume_key, &json!({"metadata": {"annotations": annotations}}))?;
         notes::add_to_claim(client, &self.claim, data.time, None)
     }
+}
+
+fn last_restore_of(volume: &Value) -> &Value {
+    &volume["metadata"]["annotations"][LAST_RESTORE]
 }
 
 fn require_fit(data: &ClaimData, volume: &Value) -> Result<()> {
