@@ -63,6 +63,11 @@ impl Claim {
         }
     }
 
+    /// Such a claim stays in the group of its pod. A read-only or excluded claim is a group by itself.
+    pub fn is_left_by_scale_down(&self, name: &str) -> bool {
+        self.is_spare && self.group != name
+    }
+
     pub fn is_part_of(&self, name: &str, target: &Target) -> bool {
         target.contains(&self.application) || self.owners.contains(target) || *target == Target::claim(name)
     }

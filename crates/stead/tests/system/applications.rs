@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
+use crate::hook::HookServer;
 use crate::sets;
 
 fn pod(volumes: Value) -> Value {
@@ -66,6 +67,138 @@ fn the_undo_of_a_resumed_restore_leads_to_before_its_first_run() {
     cluster.eventually("kubectl --context sandbox-before exec db-0 -- grep evening /data/rows");
     cluster.sh(&format!("{undo} --yes")).ok();
     has(cluster, "db-0", "evening");
+}
+
+#[test]
+fn a_restore_after_an_interrupted_one_says_what_that_has_left() {
+    let cluster = &Cluster::up("half-restored");
+    let mut set = workload("StatefulSet", "db", pod(json!([])));
+    set["spec"]["replicas"] = json!(2);
+    set["spec"]["volumeClaimTemplates"] = json!([sets::claim("data")]);
+    cluster.kubectl("create namespace shop").ok();
+    cluster.apply(&set.to_string());
+    for pod in ["db-0", "db-1"] {
+        write(cluster, pod, "morning");
+    }
+    cluster.stead("backup sts/db -n shop").ok();
+    cluster.apply("apiVersion: stead.local/v1\nkind: SetBackup\nmetadata: {name: one, namespace: shop}\nspec: {statefulSet: db, ordinal: 1}");
+    cluster.wait("setbackup/one -n shop", "condition=Ready");
+    // This is what a kill leaves of a restore with --no-undo.
+    cluster.kubectl("annotate pv --all stead.local/restoring= stead.local/restore-command=first").ok();
+
+    let partial = cluster.stead("restore sts/db -n shop --backup one --yes 2>&1");
+    assert_eq!(partial.code, 1, "{partial}");
+    let said = partial.out;
+    for words in [
+        "claim shop/data-db-0 stays as another restore has left it",
+        "the other replicas of sts/db -n shop",
+        "pods still wait, because another restore has claim shop/data-db-0; if that was interrupted, run `first`",
+    ] {
+        assert!(said.contains(words), "{said}");
+    }
+    assert!(!said.contains("its pods are starting") && !said.contains("keeps today's data"), "{said}");
+
+    let said = cluster.stead("restore sts/db -n shop --yes").says("today's files may be of DIFFERENT moments");
+    let undo = said.lines().find_map(|line| line.strip_prefix("To undo this:")).unwrap();
+    cluster.sh(&format!("{undo} --dry-run")).says("may have claims of DIFFERENT moments");
+    has(cluster, "db-0", "morning");
+}
+
+#[test]
+fn a_restore_fails_if_its_claim_is_made_anew_before_the_pods_start() {
+    let cluster = &Cluster::up("claim-made-anew");
+    let mut set = workload("StatefulSet", "db", pod(json!([])));
+    set["spec"]["replicas"] = json!(2);
+    set["spec"]["volumeClaimTemplates"] = json!([sets::claim("data")]);
+    cluster.sh("kubectl create namespace shop && kubectl -n shop create secret generic password").ok();
+    cluster.apply(&set.to_string());
+    for pod in ["db-0", "db-1"] {
+        write(cluster, pod, "morning");
+    }
+    cluster.stead("backup sts/db -n shop").ok();
+    cluster.kubectl("-n shop delete secret password").ok();
+
+    // A restore creates the Secret after it has replaced the files, so the webhook acts at that moment.
+    let hook = HookServer::start(&[], |kubeconfig, _| {
+        for words in ["delete pvc/data-db-0 pod/db-0", "wait pvc/data-db-0 --for create"] {
+            let mut kubectl = std::process::Command::new("kubectl");
+            kubectl.args(["--kubeconfig", kubeconfig, "-n", "shop"]).args(words.split(' '));
+            assert!(kubectl.output().unwrap().status.success(), "{words}");
+        }
+        Some(json!({"allowed": true}))
+    });
+    let url = format!("https://127.0.0.1:{}{}", hook.port, cluster.kubeconfig().display());
+    let rule = json!({"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["secrets"]});
+    let webhook = json!({"name": "accident.example.com", "admissionReviewVersions": ["v1"], "sideEffects": "None",
+        "timeoutSeconds": 30, "rules": [rule], "clientConfig": {"url": url, "caBundle": hook.ca_bundle},
+        "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "shop"}}});
+    let configuration = json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration",
+        "metadata": {"name": "accident"}, "webhooks": [webhook]});
+    cluster.apply(&configuration.to_string());
+
+    let refusal = cluster.stead("restore sts/db -n shop --yes").fails();
+    assert!(refusal.contains("claim shop/data-db-0 was deleted during the restore"), "{refusal}");
+    cluster.eventually("kubectl -n shop exec db-0 -- test ! -e /data/rows");
+    // The other replica must not follow the empty one.
+    cluster.eventually("kubectl -n shop get events --field-selector involvedObject.name=db-1 | grep 'being restored'");
+    cluster.stead("restore sts/db -n shop --yes").ok();
+    for pod in ["db-0", "db-1"] {
+        has(cluster, pod, "morning");
+    }
+}
+
+#[test]
+fn a_restore_notices_that_its_set_has_grown_or_gone_meanwhile() {
+    let cluster = &Cluster::up("set-changes");
+    let mut set = workload("StatefulSet", "db", pod(json!([])));
+    set["spec"]["podManagementPolicy"] = json!("Parallel");
+    set["spec"]["volumeClaimTemplates"] = json!([sets::claim("data")]);
+    cluster.kubectl("create namespace shop").ok();
+    cluster.apply(&set.to_string());
+    write(cluster, "db-0", "morning");
+    cluster.stead("backup sts/db -n shop").ok();
+    write(cluster, "db-0", "evening");
+    // A finalizer holds the restore up while it stops the pod.
+    let refusal_during = |accident: &dyn Fn()| {
+        cluster.kubectl(r#"-n shop patch pod db-0 -p '{"metadata": {"finalizers": ["example.com/stay"]}}'"#).ok();
+        std::thread::scope(|scope| {
+            let restore = scope.spawn(|| cluster.stead("restore sts/db -n shop --yes"));
+            cluster.eventually("kubectl -n shop get pod db-0 -o yaml | grep deletionTimestamp");
+            accident();
+            cluster.kubectl(r#"-n shop patch pod db-0 -p '{"metadata": {"finalizers": null}}'"#).ok();
+            restore.join().unwrap().fails()
+        })
+    };
+
+    let refusal = refusal_during(&|| {
+        // A claim's creation time has whole seconds, and the new claim must count as later than the backup.
+        cluster.eventually("kubectl -n shop get setbackups --no-headers | grep -vE ' [01]s$'");
+        cluster.kubectl("-n shop scale sts db --replicas 2").ok();
+        write(cluster, "db-1", "evening");
+    });
+    assert!(refusal.contains("no file was replaced: claim shop/data-db-1 has joined sts/db"), "{refusal}");
+    has(cluster, "db-0", "evening");
+    cluster.stead("restore sts/db -n shop --yes").says("EMPTY claim shop/data-db-1");
+    has(cluster, "db-0", "morning");
+    cluster.eventually("kubectl -n shop exec db-1 -- test ! -e /data/rows");
+
+    cluster.kubectl("-n shop scale sts db --replicas 1").ok();
+    cluster.wait("pod/db-1 -n shop", "delete");
+    cluster.stead("restore sts/db -n shop --dry-run").says("A scale-up would start a member on that data");
+
+    let refusal = refusal_during(&|| {
+        cluster.kubectl("-n shop scale sts db --replicas 3").ok();
+        write(cluster, "db-2", "night");
+        cluster.kubectl("-n shop scale sts db --replicas 1").ok();
+        cluster.wait("pod/db-1 pod/db-2 -n shop", "delete");
+    });
+    assert!(refusal.contains("no file was replaced: claim shop/data-db-2 has joined sts/db"), "{refusal}");
+    has(cluster, "db-0", "morning");
+
+    let refusal = refusal_during(&|| drop(cluster.kubectl("-n shop delete sts db").ok()));
+    assert!(refusal.contains("sts/db was deleted during the restore"), "{refusal}");
+    cluster.stead("restore sts/db -n shop --yes").says("create sts/db");
+    has(cluster, "db-0", "morning");
 }
 
 #[test]

@@ -16,7 +16,7 @@ use stead_kinds::stead::set_backup::{
     BackupSpec, BackupStatus, CopiedClaim, DeletionPolicy, RetainedRecord, SetBackup,
 };
 use stead_kinds::stead::{Phase, Status};
-use stead_planner::claims::{KINDS, claims_in};
+use stead_planner::claims::{Claims, KINDS, claims_in};
 use stead_planner::point::Point;
 use stead_planner::selection::{Objects, controller};
 use stead_planner::{coordination, target};
@@ -62,12 +62,17 @@ pub fn read(client: Client, namespace: &str, kinds: &[KindName]) -> Result<Objec
     Ok(objects)
 }
 
+/// Today's claims of a namespace, or with "" of all.
+pub fn live_claims(client: Client, namespace: &str) -> Result<Claims> {
+    Ok(claims_in(&read(client, namespace, &KINDS)?))
+}
+
 impl Catalog {
     /// Adds the findings of checks, and the results of drills that have not reached their repository yet.
     pub fn add_findings(&mut self, client: Client) -> Result<()> {
         self.add_notes_in(client.data_dir)?;
         let namespace = &self.query.target.namespace;
-        self.live = claims_in(&read(client, namespace, &KINDS)?);
+        self.live = live_claims(client, namespace)?;
         let nodes = read(client, "", &[NODE])?;
         let has_node =
             |volume: &Value| node_of(volume).is_some_and(|node| nodes.contains_key(&Key::new(NODE, "", node)));

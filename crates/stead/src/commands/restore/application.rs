@@ -13,12 +13,15 @@ use stead_client::{Client, profile};
 use stead_control::names::{CLAIM, DEPLOYMENT, NAMESPACE, SECRET, SERVICE, SET_BACKUP, STATEFUL_SET};
 use stead_json::{Value, json};
 use stead_kinds::networkpolicy::separation::Separation;
+use stead_kinds::persistentvolume::directory::RESTORE_COMMAND;
 use stead_kinds::statefulset::addresses::Addresses;
 use stead_planner::application::references;
 use stead_planner::claims::{Claim, key_of, name_of, part_of};
+use stead_planner::point::{MIXED, UNDO};
 use stead_planner::selection::{self, Objects, fresh};
 use stead_planner::target::Target;
 
+use super::claims::volume_key;
 use super::coordination::{self, Outdated};
 use super::directories::Directories;
 use super::in_place::{Filling, InPlace};
@@ -27,7 +30,7 @@ use super::part::Part;
 use super::{MANAGER, addresses, apart, arguments, creation, read_only};
 use crate::commands::catalog::assembly::Assembly;
 use crate::commands::catalog::entry::{Entry, Holder};
-use crate::commands::catalog::{Catalog, Query, RISK_OF_UNREADABLE, notes};
+use crate::commands::catalog::{Catalog, Query, RISK_OF_UNREADABLE, local, notes};
 use crate::commands::{backups, missing};
 use crate::tell;
 use crate::terminal::confirm::{self, Consent};
@@ -59,14 +62,22 @@ pub fn run(asked: &Restore, target: Target) -> Result<()> {
     let place = profile::place(client.data_dir);
     let left_out = Vec::from_iter(work.claims_left_out()).join(", ");
     let exception = if left_out.is_empty() { String::new() } else { format!(", EXCEPT for {left_out}") };
-    tell!("{target} has its data back{exception}, and its pods are starting; `stead status{place}` shows them.");
+    let obstacle = work.obstacle_to_pods(client)?;
+    let of_pods = if obstacle.is_none() {
+        format!(", and its pods are starting; `stead status{place}` shows them")
+    } else {
+        String::new()
+    };
+    tell!("{target} has its data back{exception}{of_pods}.");
     if let Some(undo) = work.in_place.undo.as_ref().filter(|_| work.in_place.replaces_any_files()) {
-        tell!("To undo this:       stead restore {} --backup {undo}{place}", target.arguments());
-        tell!(
-            "To free that room:  kubectl -n {} delete volumesnapshots -l {}={undo}",
-            target.namespace,
-            stead_planner::point::UNDO
-        );
+        // The undo of an interrupted restore is also that of the run that finishes it.
+        if asked.backup.as_ref() != Some(undo) {
+            tell!("To undo this:       stead restore {} --backup {undo}{place}", target.arguments());
+        }
+        tell!("To free that room:  kubectl -n {} delete volumesnapshots -l {}={undo}", target.namespace, UNDO);
+    }
+    if let Some(obstacle) = obstacle {
+        bail!(obstacle);
     }
     Ok(())
 }
@@ -98,6 +109,8 @@ struct Work<'a> {
     /// The objects whose annotations have the state of members that are replaced.
     outdated: Vec<Outdated>,
     missing: Vec<Key>,
+    /// The StatefulSets and Deployments that exist, and so are not created.
+    workloads: Vec<Key>,
     closure: Option<Separation>,
     steps: Vec<String>,
     remarks: Vec<String>,
@@ -142,11 +155,12 @@ impl<'a> Work<'a> {
             statuses,
             outdated,
             missing: Vec::new(),
+            workloads: Vec::new(),
             steps: Vec::new(),
             remarks,
         };
         work.compare_objects(client, chosen)?;
-        work.list_steps();
+        work.list_steps(&work.held_claims(client)?);
         work.remarks.extend(addresses::plan(client, work.old_addresses(), &work.in_place.pods()?)?.refusals);
         if work.assembly.plan.sources.is_empty() && (work.missing.is_empty() || !work.assembly.claims.is_empty()) {
             let Query { target, before, backup, .. } = &catalog.query;
@@ -198,8 +212,11 @@ impl<'a> Work<'a> {
                 self.remarks.push(format!(
                     "{name} stays as it is, but was different then; if the data needs the old password, delete it first"
                 ));
-            } else if [STATEFUL_SET, DEPLOYMENT].contains(&key.kind) && outline(&now) != outline(&old) {
-                self.remarks.push(format!("{name} stays as it is, but had {} then", outline(&old)));
+            } else if [STATEFUL_SET, DEPLOYMENT].contains(&key.kind) {
+                if outline(&now) != outline(&old) {
+                    self.remarks.push(format!("{name} stays as it is, but had {} then", outline(&old)));
+                }
+                self.workloads.push(key);
             }
         }
         Ok(())
@@ -219,7 +236,91 @@ impl<'a> Work<'a> {
         all.filter(|claim| !self.emptied.contains(claim)).collect()
     }
 
-    fn list_steps(&mut self) {
+    /// Whether this restore gives the claim the data of a backup, or empties it.
+    fn fills(&self, name: &str) -> bool {
+        self.assembly.plan.sources.contains_key(name) || self.emptied.contains(name)
+    }
+
+    /// Whether the claim's application needs it, and this restore leaves its files as they are.
+    fn leaves_alone(&self, name: &str, claim: &Claim) -> bool {
+        !claim.is_spare && !self.fills(name)
+    }
+
+    /// Whether another replica of the restored claim's application keeps today's data.
+    fn leaves_other_replica(&self, restored: &Claim) -> bool {
+        let catalog = self.assembly.catalog;
+        for (name, other) in &catalog.live {
+            if other.application != restored.application || !self.leaves_alone(name, other) {
+                continue;
+            }
+            // A claim that the replicas share is a group by itself.
+            let is_of_other_pod = other.group != restored.group && other.group != *name;
+            if is_of_other_pod || !other.is_part_of(name, &catalog.query.target) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// The applications whose claims get their data in place.
+    fn restored_applications(&self) -> BTreeSet<&Target> {
+        let Assembly { catalog, plan, .. } = &self.assembly;
+        let restored = plan.sources.keys().filter_map(|name| catalog.live.get(name));
+        restored.map(|claim| &claim.application).collect()
+    }
+
+    /// A member that joins while the old pods still run copies the data that this restore gives up.
+    fn require_no_new_member(&self, client: Client) -> Result<()> {
+        let catalog = self.assembly.catalog;
+        let target = &catalog.query.target;
+        let applications = self.restored_applications();
+        for (name, claim) in part_of(&local::live_claims(client, &target.namespace)?, target) {
+            let has_joined = match catalog.live.get(&name) {
+                // Its member may have left again, and the claim has kept the data.
+                None => !claim.is_spare || claim.is_left_by_scale_down(&name),
+                Some(planned) => planned.is_spare && !claim.is_spare,
+            };
+            if has_joined && applications.contains(&claim.application) && !self.fills(&name) {
+                bail!("claim {name} has joined {} since the plan was made; run this again", claim.application);
+            }
+        }
+        Ok(())
+    }
+
+    /// Why pods do not start although their claims have the data.
+    fn obstacle_to_pods(&self, client: Client) -> Result<Option<String>> {
+        if let Some((claim, command)) = self.held_claims(client)?.first_key_value() {
+            return Ok(Some(format!(
+                "pods still wait, because another restore has claim {claim}; if that was interrupted, run `{command}`"
+            )));
+        }
+        for key in &self.workloads {
+            if !client.object(key)?.is_some_and(|now| now["metadata"]["deletionTimestamp"].is_null()) {
+                let name = Target::new(key.kind, &key.namespace, &key.name);
+                return Ok(Some(format!("{name} was deleted during the restore; run this again to create it")));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The claims of the restored applications that another restore keeps from their pods, each with its command.
+    fn held_claims(&self, client: Client) -> Result<BTreeMap<String, String>> {
+        let applications = self.restored_applications();
+        let mut held = BTreeMap::new();
+        for (name, claim) in &self.assembly.catalog.live {
+            if self.leaves_alone(name, claim)
+                && applications.contains(&claim.application)
+                && let Some(object) = client.object(&key_of(name))?
+                && let Some(volume) = client.object(&volume_key(&object))?
+                && let Some(command) = volume["metadata"]["annotations"][RESTORE_COMMAND].as_str()
+            {
+                held.insert(name.clone(), command.to_owned());
+            }
+        }
+        Ok(held)
+    }
+
+    fn list_steps(&mut self, held: &BTreeMap<String, String>) {
         let Assembly { catalog, plan, contents, .. } = &self.assembly;
         for (claim, source) in &plan.sources {
             let point = source.point;
@@ -248,21 +349,29 @@ impl<'a> Work<'a> {
             self.steps.push(format!("create {}", others.join(", ")));
         }
         for claim in self.claims_left_out() {
-            if catalog.live.contains_key(&claim) {
-                self.remarks.push(format!("claim {claim} is in no such backup, and keeps today's data"));
-            } else {
-                self.remarks.push(format!("no backup has the data of claim {claim}"));
+            if !catalog.live.contains_key(&claim) {
+                let such = if catalog.query.backup.is_some() || catalog.query.before.is_some() { " such" } else { "" };
+                self.remarks.push(format!("no{such} backup has the data of claim {claim}; a set makes it anew, EMPTY"));
+            } else if !held.contains_key(&claim) {
+                let advice = if catalog.live[&claim].is_left_by_scale_down(&claim) {
+                    ". A scale-up would start a member on that data; if you do not want that, delete the claim"
+                } else {
+                    ""
+                };
+                self.remarks.push(format!("claim {claim} is in no such backup, and keeps today's data{advice}"));
             }
+        }
+        for claim in held.keys() {
+            self.remarks
+                .push(format!("claim {claim} stays as another restore has left it, and its pods go on waiting"));
+        }
+        if self.in_place.undo.as_ref().is_some_and(|name| name.ends_with(MIXED)) {
+            let remark = "the interrupted restore has kept no undo, so today's files may be of DIFFERENT moments";
+            self.remarks.push(remark.into());
         }
         let mut applications = BTreeSet::new();
         for claim in plan.sources.keys().filter_map(|claim| catalog.live.get(claim)) {
-            let stays = |(name, other): (&String, &Claim)| {
-                other.application == claim.application
-                    && !other.is_spare
-                    && !other.is_part_of(name, &catalog.query.target)
-                    && !plan.sources.contains_key(name)
-            };
-            if applications.insert(&claim.application) && catalog.live.iter().any(stays) {
+            if applications.insert(&claim.application) && self.leaves_other_replica(claim) {
                 let whole = claim.whole().arguments();
                 self.remarks.push(format!(
                     "the other replicas of {whole} keep today's data. If they follow this one, let them copy it anew, or \
@@ -315,7 +424,7 @@ impl<'a> Work<'a> {
             Some(closure) if !self.existing.is_empty() => apart::create(client, closure)?,
             closure => part.closure = closure,
         }
-        let reserved = self.in_place.replace_files(|| Ok(()))?;
+        let reserved = self.in_place.replace_files(|| self.require_no_new_member(client))?;
         if !self.existing.is_empty() {
             addresses::reserve(client, self.old_addresses(), &Objects::new())
                 .context("the pods wait until this command is run again")?;
@@ -329,7 +438,7 @@ impl<'a> Work<'a> {
         let created =
             part.create(contents, directories, namespace).inspect_err(|_| drop(directories.delete_leftovers()));
         // A set whose pods start would make the claims that it lacks, and make them empty.
-        for claim in self.assembly.plan.sources.keys() {
+        for claim in self.assembly.plan.sources.keys().filter(|claim| !self.existing.contains_key(*claim)) {
             if client.object(&key_of(claim))?.is_none() {
                 created?;
                 bail!("claim {claim} was not created; run this again");
