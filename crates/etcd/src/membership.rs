@@ -8,6 +8,8 @@ use crate::EtcdMember;
 #[derive(Debug, PartialEq)]
 pub enum Step {
     Rest,
+    /// Another server is about to remove a member, so this list of members will soon be wrong.
+    AwaitRemoval,
     /// etcd has removed the own member, or was recovered without it.
     Withdraw,
     AddLearner,
@@ -45,8 +47,9 @@ pub fn next(now: &Situation) -> Step {
             return Step::Remove(own.id);
         }
     }
+    let stale = now.members.iter().find(|member| !is_wanted(member) && has_other_voter(member.id));
     if now.leads
-        && let Some(stale) = now.members.iter().find(|member| !is_wanted(member) && has_other_voter(member.id))
+        && let Some(stale) = stale
     {
         return Step::Remove(stale.id);
     }
@@ -55,6 +58,7 @@ pub fn next(now: &Situation) -> Step {
         Some(own) if own.name.is_empty() => Step::Start,
         Some(own) if own.address() != Some(now.address) && !now.address.is_loopback() => Step::Move(own.id),
         Some(own) if own.is_learner => Step::Promote(own.id),
+        _ if stale.is_some() => Step::AwaitRemoval,
         _ => Step::Rest,
     }
 }
@@ -75,7 +79,7 @@ mod tests {
 
     /// The step of server b. Members are a name with `?` while unstarted and `+` while learning; their ids count from
     /// a.
-    fn step(members: &str, servers: &str, has_data: bool) -> Step {
+    fn step(members: &str, servers: &str, has_data: bool, leads: bool) -> Step {
         let address = |name: &str| Ipv4Addr::new(10, 0, 0, name.as_bytes()[0]);
         let member = |word: &str| EtcdMember {
             id: (word.as_bytes()[0] - b'a').into(),
@@ -85,14 +89,7 @@ mod tests {
         };
         let members: Vec<_> = members.split(' ').map(member).collect();
         let servers = servers.split_whitespace().map(|name| (name.to_owned(), address(name))).collect();
-        next(&Situation {
-            name: "b",
-            address: address("b"),
-            has_data,
-            leads: true,
-            members: &members,
-            servers: &servers,
-        })
+        next(&Situation { name: "b", address: address("b"), has_data, leads, members: &members, servers: &servers })
     }
 
     #[test]
@@ -111,8 +108,15 @@ mod tests {
             ("a", "a", false, Rest),
             ("b c+", "c", true, Rest),
         ] {
-            assert_eq!(step(members, servers, has_data), wanted, "{members} for {servers}");
+            assert_eq!(step(members, servers, has_data, true), wanted, "{members} for {servers}");
         }
+    }
+
+    #[test]
+    fn a_follower_does_not_rest_while_a_deleted_node_has_a_member() {
+        assert_eq!(step("a b c", "a b", true, false), Step::AwaitRemoval);
+        assert_eq!(step("a b", "a b", true, false), Step::Rest);
+        assert_eq!(step("b", "", true, false), Step::Rest);
     }
 
     #[test]

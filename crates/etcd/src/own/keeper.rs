@@ -99,7 +99,7 @@ impl OwnEtcd {
             Step::Rest if quorum.were_all_asked && members.iter().all(|member| !member.is_learner) => {
                 return Ok(Progress::Settled);
             }
-            Step::Rest => {}
+            Step::Rest | Step::AwaitRemoval => {}
             Step::Withdraw => {
                 self.withdraw()?;
                 return Ok(Progress::Withdrawn);
