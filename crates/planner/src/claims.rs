@@ -103,6 +103,19 @@ pub fn part_of(all: &Claims, target: &Target) -> Claims {
     part
 }
 
+/// The backup of a claim has no workload. This gives the claims of its pod the one that another view of it shows.
+pub fn join_application(claims: &mut Claims, name: &str, other_view: &Claim) {
+    let is_alone = |claim: &Claim| claim.application.is_claim();
+    let Some(known) = claims.get(name).filter(|known| is_alone(known) && !is_alone(other_view)) else { return };
+    let group = known.group.clone();
+    for claim in claims.values_mut().filter(|claim| claim.group == group) {
+        claim.application = other_view.application.clone();
+        claim.owners = other_view.owners.clone();
+        claim.group = other_view.group.clone();
+        claim.is_spare |= other_view.is_spare;
+    }
+}
+
 /// All claims that have a volume, except the ephemeral ones.
 pub fn claims_in(objects: &Objects) -> Claims {
     let mut search = Search { objects, by_uid: BTreeMap::new(), domains: Vec::new(), found: Claims::new() };

@@ -16,7 +16,7 @@ use std::fmt;
 use jiff::Timestamp;
 use stead_kinds::stead::drill::DrillResult;
 
-use crate::claims::{Claim, Claims, part_of};
+use crate::claims::{Claim, Claims, join_application, part_of};
 use crate::point::{Extent, Fate, Form, Loss, Point};
 use crate::target::{SET, Target};
 
@@ -152,6 +152,7 @@ pub fn claims_of(points: &[&Point], target: &Target) -> Claims {
             shown.insert(point.scope.clone());
         }
         for (name, claim) in own {
+            join_application(&mut claims, &name, &claim);
             claims.entry(name).or_insert(claim);
         }
     }

@@ -147,13 +147,15 @@ impl Point {
             None if spec.is_retained() => Place::Disk,
             None => Place::Namespace,
         };
+        let scope = application::of_backup(spec, namespace)?;
+        let is_one_of_replicas = spec.ordinal.is_some() && status.set_spec()["replicas"] != 1;
         let mut point = Point {
             name: name.into(),
             id: status.id.clone().unwrap_or_else(|| name.into()),
             time: status.time()?,
             place,
-            scope: application::of_backup(spec, namespace)?,
-            is_fragment: spec.ordinal.is_some() && status.set_spec()["replicas"] != 1,
+            is_fragment: is_one_of_replicas || scope.is_claim(),
+            scope,
             drill: status.drill_result,
             was_checked: status.was_checked == Some(true),
             damage: (status.phase == Phase::Unavailable).then(|| status.message.clone().unwrap_or_default()),

@@ -65,6 +65,10 @@ impl Target {
         self.kind.is_empty()
     }
 
+    pub fn is_claim(&self) -> bool {
+        self.kind == CLAIM
+    }
+
     /// Whether it is a namespace or the cluster.
     pub fn is_wide(&self) -> bool {
         self.is_cluster() || self.kind == NAMESPACE

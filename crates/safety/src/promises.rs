@@ -53,7 +53,7 @@ pub fn of(objects: &Snapshot, points: &[Point], all: &Claims) -> Promises {
                         verdict.outcome = Outcome::Depends;
                         // Nobody knows the age of that other backup.
                         verdict.as_of = None;
-                        verdict.why += "; it lacks other volumes, so a restore may take an older backup that has them";
+                        verdict.why += "; it has only a part of the application, so a restore may take an older backup";
                     }
                     promises.entry(name).or_default().push(verdict);
                 }
@@ -70,7 +70,8 @@ pub fn of(objects: &Snapshot, points: &[Point], all: &Claims) -> Promises {
 /// no object shows. Every other flaw for which the planner would prefer one of those is a [`Doubt`] of the source.
 fn lacks_claims(objects: &Snapshot, point: &Point, own: &Claims, all: &Claims) -> bool {
     // Without the objects, nobody knows that a scale-down has made one replica the whole set.
-    if point.is_fragment && point.form == Form::Backup {
+    let has_replicas = |claim: &Claim| claim.application.kind == SET || !claim.application.has_built_in_kind();
+    if point.is_fragment && point.form == Form::Backup && own.values().any(has_replicas) {
         return true;
     }
     // The backup's own objects still show a claim that has been deleted since.

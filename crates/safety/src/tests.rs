@@ -104,14 +104,15 @@ fn a_backup_that_lacks_volumes_is_no_promise() {
     let of_one = json!({"spec": {"ordinal": 0}, "status": {"volumes": [{"claim": "data-db-0"}]}});
     let without = |claim: &str| json!({"status": {"volumes": [{"claim": "data-db-0"}], "leftOut": [{"claim": claim}]}});
     let after_lost_site = |world: &World| set(world).claims[0].verdicts[3].clone();
-    for gap in [of_one, without("data-db-1"), without("deleted-since")] {
+    let of_claim = json!({"spec": {"statefulSet": null, "application": "pvc/data-db-0"}, "status": of_one["status"]});
+    for gap in [of_one, of_claim, without("data-db-1"), without("deleted-since")] {
         let world = &mut world();
         change(world, REPOSITORY, "far", json!({"spec": {"url": "s3://backups"}}));
         back_up(world, "part", 400, Some("far"));
         change(world, SET_BACKUP, "part", gap);
         let verdict = after_lost_site(world);
         assert_eq!((verdict.outcome, verdict.as_of), (Depends, None));
-        assert!(verdict.why.ends_with("so a restore may take an older backup that has them"), "{}", verdict.why);
+        assert!(verdict.why.ends_with("so a restore may take an older backup"), "{}", verdict.why);
 
         back_up(world, "whole", 200, Some("far"));
         let verdict = after_lost_site(world);

@@ -99,7 +99,16 @@ impl Saved {
         // The record is written before the backup is Ready.
         backup.status.phase = Phase::Ready;
         let Point { held, lacking, is_fragment, .. } = Point::of_set_backup(namespace, "", &backup).unwrap_or_default();
-        *point = Point { held, lacking, is_fragment, claims: claims_in(&saved.objects), ..point.clone() };
+        let mut claims = claims_in(&saved.objects);
+        if point.scope.is_claim() {
+            // The backup has the claims of one pod, but not the pod that would show this.
+            let group = format!("{namespace}/{}", point.scope.name);
+            for claim in claims.values_mut() {
+                claim.application = point.scope.clone();
+                claim.group = group.clone();
+            }
+        }
+        *point = Point { held, lacking, is_fragment, claims, ..point.clone() };
         Ok(saved)
     }
 

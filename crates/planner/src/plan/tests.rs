@@ -193,6 +193,20 @@ fn a_site_gets_younger_applications_back_but_not_deleted_ones() {
 }
 
 #[test]
+fn the_backup_of_a_claim_does_not_take_it_out_of_its_set() {
+    let of_set = Point { scope: Target::new("sts", "shop", "db"), claims: claims("db", ALL), ..point(1, ALL) };
+    let scope = Target::claim("shop/data-1");
+    let mut own = claims("alone", "data-1 wal-1");
+    own.values_mut().for_each(|claim| claim.application = scope.clone());
+    let of_claim = Point { scope, claims: own, is_fragment: true, lacking: [].into(), ..point(2, "data-1 wal-1") };
+    let points = [of_set, of_claim];
+    for target in [Target::default(), Target::namespace("shop"), points[0].scope.clone()] {
+        let claims = claims_of(&Vec::from_iter(&points), &target);
+        assert_eq!(outline(&points, &claims, ALL), "data-0@1 data-1@1 wal-0@1 wal-1@1 2:LacksReplicas", "{target}");
+    }
+}
+
+#[test]
 fn a_damaged_claim_spoils_a_point_only_for_those_that_go_back_with_it() {
     let damaged = Point { damaged_claims: [("wal-1".into(), "a pack is missing".into())].into(), ..point(2, ALL) };
     let points = [point(1, ALL), damaged];

@@ -125,6 +125,10 @@ impl Run {
             11..15 => self.restore_oldest().is_some(),
             15..18 => world.create(BACKUPS, "SetBackup", name, backup),
             18..24 => self.delete_single_backup().is_some(),
+            24..26 => {
+                let spec = json!({"application": format!("pvc/data-db-{ordinal}"), "repository": "main"});
+                world.create(BACKUPS, "SetBackup", name, spec)
+            }
             _ => false,
         };
     }

@@ -47,6 +47,42 @@ fn no_restore_brings_back_what_a_reset_has_given_up() {
 }
 
 #[test]
+fn the_backup_of_a_claim_counts_as_one_of_its_replica() {
+    let cluster = &Cluster::up("claim-backup");
+    let mut template = pod(json!([]));
+    template["spec"]["containers"][0]["volumeMounts"] =
+        json!([{"name": "data", "mountPath": "/data"}, {"name": "wal", "mountPath": "/wal"}]);
+    let mut set = workload("StatefulSet", "db", template);
+    set["spec"]["replicas"] = json!(2);
+    set["spec"]["volumeClaimTemplates"] = json!([sets::claim("data"), sets::claim("wal")]);
+    cluster.kubectl("create namespace shop").ok();
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    cluster.apply(&set.to_string());
+    for pod in ["db-0", "db-1"] {
+        write(cluster, pod, "night");
+        cluster.stead(&format!("backup pvc/data-{pod} -n shop --to disk")).ok();
+    }
+    cluster.stead("restore ns/shop --dry-run").says("the replicas of sts/db -n shop come from DIFFERENT moments");
+    cluster.stead("restore pvc/wal-db-1 -n shop --dry-run").says("replace the files of claim shop/data-db-1");
+
+    write(cluster, "db-1", "morning");
+    cluster.stead("backup sts/db -n shop --to disk").ok();
+    write(cluster, "db-1", "evening");
+    cluster.stead("backup pvc/data-db-1 -n shop --to disk").ok();
+    cluster.stead("restore sts/db -n shop --yes").says("also has the newer backup pvc-data-db-1");
+    has(cluster, "db-1", "morning");
+    cluster.stead("backup sts/db -n shop --to disk").ok();
+    write(cluster, "db-1", "midnight");
+    cluster.stead("backup pvc/data-db-1 -n shop --to disk").ok();
+    write(cluster, "db-1", "later");
+    cluster.stead("restore pvc/data-db-1 -n shop --yes").says("the other replicas");
+    has(cluster, "db-1", "midnight");
+    cluster.kubectl("delete namespace shop").ok();
+    cluster.stead("restore ns/shop --yes").says("which lacks volumes");
+    has(cluster, "db-1", "morning");
+}
+
+#[test]
 fn the_undo_of_a_resumed_restore_leads_to_before_its_first_run() {
     let cluster = &Cluster::up("resumed-undo");
     let mut set = workload("StatefulSet", "db", pod(json!([])));

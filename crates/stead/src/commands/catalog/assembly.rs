@@ -19,7 +19,7 @@ use stead_kinds::defaulting::put;
 use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
 use stead_kinds::stead::repository::RepositoryStatus;
 use stead_planner::application::objects_of;
-use stead_planner::claims::{Claims, key_of};
+use stead_planner::claims::{Claims, join_application, key_of};
 use stead_planner::history::{RESTORED, Restore};
 use stead_planner::plan::{Doubt, Plan, Source, claims_of, plan};
 use stead_planner::point::{Form, MIXED};
@@ -66,6 +66,12 @@ impl Catalog {
     pub fn assemble(&self) -> Assembly<'_> {
         let points = self.points();
         let mut claims = claims_of(&points, &self.query.target);
+        // A workload whose claims were only backed up one by one is in no backup.
+        for point in points.iter().filter(|point| point.scope.is_claim() && self.query.target.is_wide()) {
+            for (name, live) in point.held.keys().filter_map(|name| self.live.get_key_value(name)) {
+                join_application(&mut claims, name, live);
+            }
+        }
         self.histories().add_to(&mut claims);
         let plan = plan(&points, &claims, &|_| true);
         let base = self.base();
@@ -294,7 +300,14 @@ impl<'a> Assembly<'a> {
                     self.catalog.entries.iter().find(|entry| entry.point.scope == application && entry.saved.is_some())
                 })
             {
-                self.add_layer(entry, &part, false);
+                // The backup of a claim has no workload, which may be younger than the base.
+                let is_later_claim =
+                    |source: &&Entry| source.is_backup_of_claim() && entry.point.time < source.point.time;
+                if self.is_store() && sources.iter().all(is_later_claim) {
+                    layers.push((entry, part.clone()));
+                } else {
+                    self.add_layer(entry, &part, false);
+                }
             }
             layers.extend(sources.into_iter().map(|entry| (entry, part.clone())));
         }
@@ -311,7 +324,7 @@ impl<'a> Assembly<'a> {
         let is_all = is_newer && !scope.is_cluster() && self.catalog.query.target.contains(scope);
         // A snapshot has only its claims, which name no application.
         let is_snapshot = self.catalog.query.reads_snapshots && entry.point.form != Form::Backup;
-        let mut layer = if is_all || is_snapshot {
+        let mut layer = if is_all || is_snapshot || entry.is_backup_of_claim() {
             saved.objects.clone()
         } else {
             objects_of(&saved.objects, part, &|key| saved.objects.get(key).cloned())
