@@ -175,20 +175,26 @@ impl Point {
         Some(point)
     }
 
-    /// `None` unless the VolumeSnapshot is ready. Those of a SetBackup count through it, and those of one group or of
-    /// one undo have the same name. `content` finds a VolumeSnapshotContent by its name.
+    /// `None` unless the VolumeSnapshot is ready, or a part of an undo that was. Those of a SetBackup count through it,
+    /// and those of one group or of one undo have the same name. `content` finds a VolumeSnapshotContent by its name.
     pub fn of_snapshot(snapshot: &Value, content: impl Fn(&str) -> Option<Value>) -> Option<Point> {
         let meta = &snapshot["metadata"];
         let owner = controller(snapshot).cloned().unwrap_or_default();
         let group = if owner["kind"] == "VolumeGroupSnapshot" { owner["name"].as_str() } else { None };
         let is_of_backup = owner["kind"] == "SetBackup" || group.is_some_and(|name| name.starts_with("backup-"));
-        if is_of_backup || snapshot["status"]["readyToUse"] != true || meta["deletionTimestamp"].is_string() {
+        let undo = meta["labels"][UNDO].as_str();
+        let is_ready = snapshot["status"]["readyToUse"] == true;
+        if is_of_backup || !is_ready && undo.is_none() || meta["deletionTimestamp"].is_string() {
             return None;
         }
         let claim = snapshot["spec"]["source"]["persistentVolumeClaimName"].as_str()?;
         let claim = format!("{}/{claim}", meta["namespace"].as_str()?);
-        let undo = meta["labels"][UNDO].as_str();
         let name = undo.or(group).or(meta["name"].as_str())?;
+        let mut damaged_claims = BTreeMap::new();
+        if !is_ready {
+            let why = snapshot["status"]["error"]["message"].as_str().unwrap_or("it is not ready");
+            damaged_claims.insert(claim.clone(), format!("the snapshot of claim {claim} is unavailable ({why})"));
+        }
         Some(Point {
             name: name.into(),
             id: name.into(),
@@ -198,6 +204,7 @@ impl Point {
             scope: Target::claim(&claim),
             held: [(claim, Extent::Whole)].into(),
             is_fragment: true,
+            damaged_claims,
             ..Point::default()
         })
     }
@@ -271,6 +278,17 @@ mod tests {
 
     use super::*;
     use crate::history::{History, Restore};
+
+    #[test]
+    fn an_undo_knows_why_one_of_its_snapshots_is_unavailable() {
+        let mut snapshot = json!({"metadata": {"namespace": "shop", "name": "one"},
+            "spec": {"source": {"persistentVolumeClaimName": "data"}},
+            "status": {"readyToUse": false, "creationTime": Timestamp::UNIX_EPOCH, "error": {"message": "b has left"}}});
+        assert!(Point::of_snapshot(&snapshot, |_| None).is_none());
+        snapshot["metadata"]["labels"][UNDO] = json!("undo-1");
+        let undo = Point::of_snapshot(&snapshot, |_| None).unwrap();
+        assert!(undo.is_damaged_for("shop/data") && undo.any_damage().unwrap().contains("b has left"));
+    }
 
     #[test]
     fn an_undo_keeps_the_backups_of_its_own_second() {

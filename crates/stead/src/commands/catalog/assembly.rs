@@ -131,7 +131,8 @@ impl Catalog {
         remarks.extend(self.remark_on_namesakes());
         for (claim, Source { point, doubt }) in &plan.sources {
             // An undo is meant to bring back what was given up.
-            let doubt = doubt.filter(|doubt| *doubt != Doubt::Undone || point.form != Form::Undo);
+            let is_given_up = matches!(doubt, Some(Doubt::Undone | Doubt::UndoneForPeer));
+            let doubt = doubt.filter(|_| !is_given_up || point.form != Form::Undo);
             remarks.extend(doubt.map(|doubt| format!("claim {claim} comes from {point}, {doubt}")));
         }
         let undos = plan.sources.values().filter(|source| source.point.form == Form::Undo);

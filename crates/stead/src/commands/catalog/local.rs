@@ -163,6 +163,7 @@ impl Catalog {
             entries.iter_mut().find(is_same)
         {
             group.held.extend(point.held);
+            group.damaged_claims.extend(point.damaged_claims);
             group.claims.extend(point.claims);
             all.of_claims.insert(claim, snapshot);
             known.manifest.addresses.extend(saved.manifest.addresses);

@@ -358,7 +358,10 @@ impl<'a> Work<'a> {
                 } else {
                     ""
                 };
-                self.remarks.push(format!("claim {claim} is in no such backup, and keeps today's data{advice}"));
+                let is_damaged = |entry: &Entry| entry.point.damaged_claims.contains_key(&claim);
+                let why =
+                    if catalog.entries.iter().any(is_damaged) { "cannot be read" } else { "is in no such backup" };
+                self.remarks.push(format!("claim {claim} {why}, and keeps today's data{advice}"));
             }
         }
         for claim in held.keys() {
