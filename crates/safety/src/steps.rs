@@ -201,6 +201,13 @@ pub fn of_set(objects: &Snapshot, places: &Places, set: &Subject, backups: &[&Ob
     all
 }
 
+/// The next backup would have the empty claim, and a restore prefers it to those of the deleted one.
+pub fn look_back(set: &Subject, claim: &str) -> Step {
+    let target = Target::new(target::SET, &set.namespace, &set.name);
+    let effect = format!("{claim} has started empty. If it needs its old data, restore that before the next backup.");
+    advice(set, &effect, format!("stead backups {}", target.arguments()))
+}
+
 fn schedule_among<'a>(backups: &[&'a Object], needs_repository: bool) -> Option<&'a Object> {
     let suits = |spec: BackupSpec| spec.schedule.is_some() && (spec.repository.is_some() || !needs_repository);
     backups.iter().copied().find(|object| BackupSpec::of(object).is_ok_and(suits))

@@ -7,10 +7,12 @@ use stead_control::facts;
 use stead_control::names::{CLAIM, SET_BACKUP, STATEFUL_SET, VOLUME};
 use stead_json::Value;
 use stead_kinds::persistentvolume::is_reserved_for;
+use stead_kinds::statefulset::EMPTIED;
 use stead_kinds::stead::drill::DrillPhase;
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, SetBackup};
 use stead_planner::application;
-use stead_planner::claims::{KINDS, claims_in, name_of};
+use stead_planner::claims::{Claims, KINDS, claims_in, name_of};
+use stead_planner::point::Point;
 use stead_planner::target::{self, Target};
 use stead_store::Snapshot;
 
@@ -47,8 +49,8 @@ fn of_namespace(
 ) -> Vec<Subject> {
     let workloads = application::in_namespace(objects, namespace, KINDS);
     let claims = claims_in(&workloads);
-    let mut promises =
-        promises::of(objects, &points::in_namespace(objects, namespace, places, sightings, now), &claims);
+    let points = points::in_namespace(objects, namespace, places, sightings, now);
+    let mut promises = promises::of(objects, &points, &claims);
     let new = |kind: &str, name: &str| Subject {
         kind: kind.into(),
         namespace: namespace.into(),
@@ -127,8 +129,22 @@ fn of_namespace(
         add_drills(set, &drills_of(role));
         let first = steps::of_set(objects, places, set, &own);
         set.steps.splice(..0, first);
+        let has_started_empty = |claim: &&Claim| {
+            let key = Key::new(CLAIM, namespace, &claim.name);
+            objects.get(&key).is_some_and(|object| object.meta.annotation(EMPTIED).is_some())
+                && has_only_earlier_backups(&points, &claims, &name_of(&key))
+        };
+        if let Some(claim) = set.claims.iter().find(has_started_empty) {
+            set.steps.insert(0, steps::look_back(set, &claim.name));
+        }
     }
     sets.into_values().chain(others).collect()
+}
+
+/// Whether there are backups of a claim with this name, and none has today's data.
+fn has_only_earlier_backups(points: &[Point], claims: &Claims, name: &str) -> bool {
+    let holders = Vec::from_iter(points.iter().filter(|point| point.held.contains_key(name)));
+    !holders.is_empty() && holders.iter().all(|point| !claims[name].existed_at(point.time))
 }
 
 /// Joins the claims of each application into one subject, whose kind is that of [`Subject::application`].

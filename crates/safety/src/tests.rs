@@ -186,6 +186,19 @@ fn the_steps_lead_to_a_proven_backup() {
 }
 
 #[test]
+fn the_old_data_of_a_claim_that_has_started_empty_comes_before_its_backup() {
+    let world = &mut world();
+    let is_advised = |world: &World| set(world).steps[0].command == "stead backups sts/db -n default";
+    let annotations = json!({stead_kinds::statefulset::EMPTIED: at(200)});
+    change(world, CLAIM, "data-db-1", json!({"metadata": {"creationTimestamp": at(200), "annotations": annotations}}));
+    assert!(!is_advised(world));
+    back_up(world, "before", 100, None);
+    assert!(is_advised(world));
+    back_up(world, "after", 300, None);
+    assert!(!is_advised(world));
+}
+
+#[test]
 fn a_failed_drill_of_an_earlier_release_lowers_the_answer() {
     let world = &mut world();
     change(world, REPOSITORY, "own", json!({"spec": {"url": "s3://b"}}));
