@@ -27,7 +27,7 @@ use super::catalog::local;
 use super::restore::arguments;
 use crate::tell;
 
-const NEEDS_REPOSITORY: &str = "needs a repository in --to; `stead repository add NAME URL` makes one";
+const NEEDS_REPOSITORY: &str = "needs a repository in --to; `kubectl get backuprepositories` lists them, and `stead repository add NAME URL` makes one";
 const CONFLICT: u16 = 409;
 /// The controller, or a second run of the command, may write the schedule at the same moment.
 const ATTEMPTS_MAX: usize = 5;
@@ -244,7 +244,9 @@ pub fn check_targets(client: Client, protection: &Protection) -> Result<()> {
     if target.kind == SET {
         check_set(client, &target.namespace, &target.name)?;
     } else {
-        ensure!(has_claims(client, target)?, "{} does not exist, or has no claim with a volume", target.arguments());
+        let advice = if target.kind == "pod" { "; if a workload owns the pod, name that, or pvc/CLAIM" } else { "" };
+        let name = target.arguments();
+        ensure!(has_claims(client, target)?, "{name} does not exist, or has no claim with a volume{advice}");
         ensure!(repository.is_some(), "{target} {NEEDS_REPOSITORY}");
     }
     repository.map_or(Ok(()), |name| check_repository(client, name, &target.namespace))
