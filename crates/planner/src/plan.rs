@@ -144,7 +144,8 @@ pub fn claims_of(points: &[&Point], target: &Target) -> Claims {
         let mut own = part_of(&point.claims, target);
         let shows_target = !own.is_empty();
         own.retain(|_, claim| !shown.iter().any(|newer| newer.contains(&claim.application)));
-        if !point.is_fragment {
+        // The backup of a claim shows all that earlier ones of that claim could.
+        if !point.is_fragment || point.is_backup_of_claim() {
             shown.extend(own.values().map(|claim| claim.application.clone()));
         }
         // An application that this backup does not show was deleted by then. Nobody wants an emptied namespace back.

@@ -232,6 +232,10 @@ impl Point {
         (self.is_misdated, std::cmp::Reverse(self.time))
     }
 
+    pub fn is_backup_of_claim(&self) -> bool {
+        self.form == Form::Backup && self.scope.is_claim()
+    }
+
     pub fn has_failed_drill(&self) -> bool {
         self.drill == Some(DrillResult::Failed)
     }

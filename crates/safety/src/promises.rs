@@ -28,12 +28,18 @@ pub fn of(objects: &Snapshot, points: &[Point], all: &Claims) -> Promises {
     for (application, claims) in &applications {
         let nodes: BTreeMap<&str, String> =
             claims.keys().map(|claim| (claim.as_str(), node_of(objects, claim).unwrap_or_default())).collect();
+        // A restore also brings back a deleted workload, with its other claims.
+        let had_workload = |point: &Point| {
+            !point.scope.is_claim() && !point.scope.is_wide() && claims.keys().any(|name| point.held.contains_key(name))
+        };
+        let has_workload = !application.is_claim() || points.iter().any(had_workload);
         let mut losses = vec![(Loss::Site, None), (Loss::Namespace, None)];
         losses.extend(BTreeSet::from_iter(nodes.values()).into_iter().map(|node| (Loss::Machine, Some(node))));
         for (loss, node) in losses {
             let is_lost = |claim: &str| node.is_none_or(|node| nodes[claim] == *node);
             let is_all_lost = claims.iter().all(|(name, claim)| is_lost(name) || claim.is_spare);
-            let may_be_passed_over = |point: &Point| is_all_lost && lacks_claims(objects, point, claims, all);
+            let may_be_passed_over =
+                |point: &Point| is_all_lost && lacks_claims(objects, point, claims, all, has_workload);
             // An older point that is certain to be taken goes before a newer one that may be.
             for (certainty, takes_parts) in [(Fate::Survives, false), (Fate::Survives, true), (Fate::MaySurvive, true)]
             {
@@ -68,10 +74,9 @@ pub fn of(objects: &Snapshot, points: &[Point], all: &Claims) -> Promises {
 
 /// Whether the point lacks a claim of the application that an older backup may have. A repository also has backups that
 /// no object shows. Every other flaw for which the planner would prefer one of those is a [`Doubt`] of the source.
-fn lacks_claims(objects: &Snapshot, point: &Point, own: &Claims, all: &Claims) -> bool {
+fn lacks_claims(objects: &Snapshot, point: &Point, own: &Claims, all: &Claims, has_workload: bool) -> bool {
     // Without the objects, nobody knows that a scale-down has made one replica the whole set.
-    let has_replicas = |claim: &Claim| claim.application.kind == SET || !claim.application.has_built_in_kind();
-    if point.is_fragment && point.form == Form::Backup && own.values().any(has_replicas) {
+    if point.is_fragment && point.form == Form::Backup && has_workload {
         return true;
     }
     // The backup's own objects still show a claim that has been deleted since.

@@ -125,6 +125,19 @@ fn a_backup_that_lacks_volumes_is_no_promise() {
 }
 
 #[test]
+fn the_backup_of_a_claim_is_a_promise_only_without_a_workload() {
+    let world = &mut world();
+    change(world, REPOSITORY, "far", json!({"spec": {"url": "s3://backups"}}));
+    change(world, STATEFUL_SET, "db", json!({"spec": {"volumeClaimTemplates": []}}));
+    let status = json!({"phase": "Ready", "startTime": at(400), "volumes": [{"claim": "data-db-0"}]});
+    let spec = json!({"application": "pvc/data-db-0", "repository": "far"});
+    change(world, SET_BACKUP, "alone", json!({"spec": spec, "status": status}));
+    assert_eq!(set(world).verdicts[3].as_of, Some(at(400)));
+    back_up(world, "of-former-set", 200, Some("far"));
+    assert_eq!(set(world).verdicts[3].as_of, Some(at(200)));
+}
+
+#[test]
 fn a_claim_that_no_backup_can_have_speaks_against_none() {
     let world = &mut world();
     change(world, REPOSITORY, "far", json!({"spec": {"url": "s3://backups"}}));

@@ -207,6 +207,18 @@ fn the_backup_of_a_claim_does_not_take_it_out_of_its_set() {
 }
 
 #[test]
+fn a_claim_that_its_pod_has_dropped_holds_back_no_other() {
+    let scope = Target::claim("shop/data-0");
+    let of_claim = |second, names| {
+        let mut claims = claims("alone", names);
+        claims.values_mut().for_each(|claim| claim.application = scope.clone());
+        Point { scope: scope.clone(), claims, is_fragment: true, ..point(second, names) }
+    };
+    let points = [of_claim(1, "data-0 wal-0"), of_claim(2, "data-0")];
+    assert_eq!(outline(&points, &claims_of(&Vec::from_iter(&points), &scope), ALL), "data-0@2");
+}
+
+#[test]
 fn a_damaged_claim_spoils_a_point_only_for_those_that_go_back_with_it() {
     let damaged = Point { damaged_claims: [("wal-1".into(), "a pack is missing".into())].into(), ..point(2, ALL) };
     let points = [point(1, ALL), damaged];

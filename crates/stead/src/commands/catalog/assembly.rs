@@ -303,7 +303,7 @@ impl<'a> Assembly<'a> {
             {
                 // The backup of a claim has no workload, which may be younger than the base.
                 let is_later_claim =
-                    |source: &&Entry| source.is_backup_of_claim() && entry.point.time < source.point.time;
+                    |source: &&Entry| source.point.is_backup_of_claim() && entry.point.time < source.point.time;
                 if self.is_store() && sources.iter().all(is_later_claim) {
                     layers.push((entry, part.clone()));
                 } else {
@@ -325,7 +325,7 @@ impl<'a> Assembly<'a> {
         let is_all = is_newer && !scope.is_cluster() && self.catalog.query.target.contains(scope);
         // A snapshot has only its claims, which name no application.
         let is_snapshot = self.catalog.query.reads_snapshots && entry.point.form != Form::Backup;
-        let mut layer = if is_all || is_snapshot || entry.is_backup_of_claim() {
+        let mut layer = if is_all || is_snapshot || entry.point.is_backup_of_claim() {
             saved.objects.clone()
         } else {
             objects_of(&saved.objects, part, &|key| saved.objects.get(key).cloned())

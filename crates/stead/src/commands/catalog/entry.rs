@@ -11,7 +11,7 @@ use stead_backup_restic::{Access, Backup, Identity, Kind, Member, RECORD, Run, T
 use stead_control::facts::cluster;
 use stead_control::names::{EVENT, NODE};
 use stead_planner::claims::key_of;
-use stead_planner::point::{Form, Point};
+use stead_planner::point::Point;
 use stead_planner::target::Target;
 use stead_store_disk::exported;
 use stead_transfer::saved::Saved;
@@ -51,10 +51,6 @@ impl Entry {
 
     pub fn repository(&self) -> Option<&Access> {
         if let Holder::Repository { access, .. } = &self.holder { Some(access) } else { None }
-    }
-
-    pub fn is_backup_of_claim(&self) -> bool {
-        self.point.form == Form::Backup && self.point.scope.is_claim()
     }
 
     pub fn is_local(&self) -> bool {
