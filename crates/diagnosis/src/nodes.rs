@@ -43,19 +43,26 @@ pub fn volume_disks(_: &Cluster, _: &Object, value: &Value) -> Option<Advice> {
 }
 
 pub fn deletion(cluster: &Cluster, object: &Object, value: &Value) -> Option<Advice> {
+    let is_user = |pod: &&Arc<Object>| pods::claim_names(pod).iter().any(|name| **name == *object.key.name);
+    let user =
+        (object.key.kind == CLAIM).then(|| cluster.snapshot.list(POD, &object.key.namespace).find(is_user)).flatten();
+    // Nothing will end that pod but an accident, which then takes the data.
+    let is_held = user.is_some_and(|pod| !pod.meta.is_deleting());
     // What it owns or contains has a grace period of its own, by default 30 s.
-    let patience = if object.key.kind == POD { PATIENCE_SECONDS } else { 6 * PATIENCE_SECONDS };
+    let patience = if object.key.kind == POD || is_held { PATIENCE_SECONDS } else { 6 * PATIENCE_SECONDS };
     if let Some(why) = cluster.warning(object, &["FailedKillPod"]) {
         return advice!("cannot stop: {why}", "check its node and the driver of its volumes");
     }
     object.meta.deletion_timestamp().filter(|due| cluster.now.as_second() - due.as_second() >= patience)?;
     let (finalizers, node) = (joined(object.meta.finalizers.iter().cloned()), text(&value["spec"]["nodeName"]));
-    let is_user = |pod: &&Arc<Object>| pods::claim_names(pod).iter().any(|name| **name == *object.key.name);
-    let user =
-        (object.key.kind == CLAIM).then(|| cluster.snapshot.list(POD, &object.key.namespace).find(is_user)).flatten();
     match (user.map(|pod| &*pod.key.name), message(value, "NamespaceContentRemaining", "True")) {
         (Some(pod), _) => {
-            advice!("is being deleted, but pod {pod} still uses it", "copy what you need: the claim goes with that pod")
+            let volume = text(&value["spec"]["volumeName"]);
+            let patch = r#"{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}"#;
+            advice!(
+                "is being deleted, but pod {pod} still uses it",
+                "the claim goes with that pod; to keep its data for `stead volume adopt`: kubectl patch pv {volume} -p '{patch}'"
+            )
         }
         (_, Some(why)) => advice!("is being deleted: {why}", "look at the finalizers of those objects"),
         _ if object.key.kind == POD && object.meta.finalizers.iter().any(|name| name == moves::FINALIZER) => {

@@ -149,6 +149,15 @@ fn a_claim_that_no_backup_can_have_speaks_against_none() {
 }
 
 #[test]
+fn a_deleted_claim_does_not_survive_its_pod() {
+    let world = &mut world();
+    change(world, CLAIM, "data-db-1", json!({"metadata": {"deletionTimestamp": at(1), "finalizers": ["in-use"]}}));
+    assert_eq!(outcomes(world)[..2], [Lost, Lost]);
+    change(world, VOLUME, "data-db-1", json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}}));
+    assert_eq!(outcomes(world)[..2], [Depends, Depends]);
+}
+
+#[test]
 fn a_replica_counts_while_its_machine_is_ready() {
     let world = &mut world();
     let record = Replicas {

@@ -30,6 +30,8 @@ pub struct Facts {
     pub storage: Storage,
     pub nodes: Vec<String>,
     is_retained: bool,
+    /// Whether only its pod keeps the claim from being deleted.
+    is_deleted: bool,
     is_out_of_reach: bool,
     /// Whether its pods wait until it is known which copy counts.
     is_in_question: bool,
@@ -81,6 +83,7 @@ impl Facts {
             storage,
             nodes,
             is_retained: spec["persistentVolumeReclaimPolicy"] == "Retain",
+            is_deleted: claim.meta.is_deleting(),
             is_out_of_reach,
             is_in_question,
             has_other_node,
@@ -103,6 +106,14 @@ impl Facts {
         let plain =
             |outcome: Outcome, why: &str| Verdict { hazard, outcome, as_of: None, why: why.into(), command: None };
         match (hazard, self.storage) {
+            (Hazard::Restart | Hazard::Drain, _) | (Hazard::LostMachine, Storage::InSync)
+                if self.is_deleted && self.is_retained =>
+            {
+                plain(Outcome::Depends, "the claim is being deleted, and only its retained volume outlasts the pod")
+            }
+            (Hazard::Restart | Hazard::Drain, _) | (Hazard::LostMachine, Storage::InSync) if self.is_deleted => {
+                plain(Outcome::Lost, "the claim is being deleted, and its volume goes with the pod")
+            }
             (Hazard::Restart | Hazard::Drain, _) if self.is_out_of_reach => {
                 plain(Outcome::Depends, "the volume is missing or out of reach now")
             }
