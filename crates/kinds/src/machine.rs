@@ -125,8 +125,9 @@ pub fn is_fenced(node: &Object) -> bool {
 /// Why a machine cannot join under this name, and what to do.
 pub fn name_is_taken(name: &str) -> String {
     format!(
-        "the cluster has a node {name} already: choose another --node-name, or delete that node; if this is that machine \
-         and it still has its volumes, run `kubectl delete node {name}` and join again, which loses nothing; if its \
-         volumes are lost, run `stead recover --lost {name}` on a server"
+        "the cluster has a node {name} already: choose another --node-name. A recovered server keeps its old name, \
+         so go on only if that node runs nowhere: if this is that machine and it still has its volumes, run \
+         `kubectl delete node {name}` and join again, which loses nothing; if its volumes are lost, run \
+         `stead recover --lost {name}` on a server"
     )
 }

@@ -59,7 +59,8 @@ pub fn of(objects: &Snapshot, points: &[Point], all: &Claims) -> Promises {
                         verdict.outcome = Outcome::Depends;
                         // Nobody knows the age of that other backup.
                         verdict.as_of = None;
-                        verdict.why += "; it has only a part of the application, so a restore may take an older backup";
+                        verdict.why +=
+                            "; it is no backup of the whole application, so a restore may take an older backup";
                     }
                     promises.entry(name).or_default().push(verdict);
                 }

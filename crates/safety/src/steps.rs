@@ -204,7 +204,7 @@ pub fn of_set(objects: &Snapshot, places: &Places, set: &Subject, backups: &[&Ob
 /// The next backup would have the empty claim, and a restore prefers it to those of the deleted one.
 pub fn look_back(set: &Subject, claim: &str) -> Step {
     let target = Target::new(target::SET, &set.namespace, &set.name);
-    let effect = format!("{claim} has started empty. If it needs its old data, restore that before the next backup.");
+    let effect = format!("{claim} has started empty. Unless another replica fills it, restore before the next backup.");
     advice(set, &effect, format!("stead backups {}", target.arguments()))
 }
 

@@ -138,7 +138,8 @@ impl Receiver {
         let node = stead_node::node_of_directory(volume).context("its volume has no node")?;
         ensure!(
             client.object(&Key::new(NODE, "", &node))?.is_some_and(|node| super::directories::is_ready(&node)),
-            "{shown} is on node {node}, which is out of reach; if that is lost, run `stead recover` first"
+            "{shown} is on node {node}, which is out of reach; if that is lost, run `stead recover` first, \
+             and delete the claim and its pod if that finds no backup of it"
         );
         // A restore that began now would fail half way, and later replace whichever copy was chosen meanwhile.
         if let Some(why) = volume.meta.annotation(NOTICE) {
