@@ -88,7 +88,7 @@ impl fmt::Display for Doubt {
             Doubt::Damaged => "which cannot be read",
             Doubt::LacksClaimOfPod => "which lacks another claim of the pod",
             Doubt::FailedDrill => "whose drill has failed",
-            Doubt::LacksReplicas => "which lacks volumes",
+            Doubt::LacksReplicas => "which lacks other volumes",
             Doubt::Undone => "which has data that you have since given up",
             Doubt::UndoneForPeer => "whose data you have given up for another replica",
             Doubt::AfterFailedDrill => "which has had no drill since that of an earlier backup has failed",
@@ -106,9 +106,11 @@ impl fmt::Display for PassedOver<'_> {
         let PassedOver { point, application, why } = self;
         let age = if *why == Doubt::OfEarlierClaim { "older" } else { "newer" };
         write!(f, "{} also has the {age} {point} of {:.0}, {why}", application.arguments(), point.time)?;
+        // Only its own name finds the backup of a claim.
+        let target = if point.is_backup_of_claim() { &point.scope } else { application };
         match point.any_damage().filter(|_| matches!(why, Doubt::Damaged | Doubt::LacksReplicas)) {
             Some(damage) => write!(f, ": {damage}"),
-            None => write!(f, "; `stead restore {} --backup {}` takes that", application.arguments(), point.id),
+            None => write!(f, "; `stead restore {} --backup {}` takes that", target.arguments(), point.id),
         }
     }
 }

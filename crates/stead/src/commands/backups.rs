@@ -113,6 +113,8 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
     let chosen = if target.is_cluster() { BTreeMap::new() } else { catalog.assemble().applications() };
     let histories = catalog.histories();
     let own_claims = own_claims(catalog);
+    // The backup of a claim does not show its application.
+    let parts = Vec::from_iter(part_of(&catalog.live, target).keys().map(|name| Target::claim(name)));
     let mut sizes = BTreeMap::new();
     let mut rows = Vec::new();
     for entry in catalog.entries.iter().rev() {
@@ -123,6 +125,7 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
         };
         let is_listed = target.contains(&point.scope)
             || has_target(entry)
+            || point.scope.is_claim() && parts.contains(&point.scope)
             || entry.saved.is_none() && catalog.entries.iter().filter(is_alike).any(has_target);
         if !is_listed {
             continue;
