@@ -6,15 +6,19 @@
 use stead_api::{Key, KindName, intern};
 use stead_control::configuration;
 use stead_control::facts::list;
-use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, NAMESPACE, SERVICE, SERVICE_ACCOUNT, STATEFUL_SET, VOLUME};
+use stead_control::names::{
+    CLAIM, DIRECTORY_PROVISIONER, NAMESPACE, POD, SERVICE, SERVICE_ACCOUNT, STATEFUL_SET, VOLUME,
+};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
+use stead_kinds::statefulset::EMPTIED;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupStatus, CopiedClaim, SetBackup};
 use stead_planner::claims::{claims_in, key_of};
 use stead_planner::coordination;
+use stead_planner::history::RESTORED;
 use stead_planner::point::{Extent, Point};
-use stead_planner::selection::Objects;
+use stead_planner::selection::{Objects, uses_claim};
 
 use crate::Result;
 use crate::jobs::set_backup::member;
@@ -62,6 +66,20 @@ impl Saved {
         // A claim that is not bound may name the volume of another.
         let claim = self.objects.get(&key_of(claim)).filter(|claim| claim["status"]["phase"] == "Bound")?;
         self.manifest.find(&volume_key(claim).name)
+    }
+
+    /// Whether the claim had started empty in the place of a deleted one, and its pod was not ready.
+    pub fn is_unfilled(&self, claim: &str) -> bool {
+        let key = key_of(claim);
+        let Some(annotations) = self.objects.get(&key).map(|claim| &claim["metadata"]["annotations"]) else {
+            return false;
+        };
+        let is_ready = |condition: &Value| condition["type"] == "Ready" && condition["status"] == "True";
+        let mut pods = self.objects.iter().filter(|(other, _)| other.kind == POD && other.namespace == key.namespace);
+        annotations[EMPTIED].is_string()
+            && annotations[RESTORED].is_null()
+            && pods
+                .any(|(_, pod)| uses_claim(pod, &key.name) && !list(&pod["status"]["conditions"]).iter().any(is_ready))
     }
 
     /// Tells the point of a backup of the cluster what that has.

@@ -69,6 +69,7 @@ fn the_backup_of_a_claim_counts_as_one_of_its_replica() {
     cluster.stead("backup sts/db -n shop --to disk").ok();
     write(cluster, "db-1", "evening");
     cluster.stead("backup pvc/data-db-1 -n shop --to disk").ok();
+    cluster.stead("backups sts/db -n shop").says("pvc/data-db-1");
     cluster.stead("restore sts/db -n shop --yes").says("also has the newer backup pvc-data-db-1");
     has(cluster, "db-1", "morning");
     cluster.stead("backup sts/db -n shop --to disk").ok();
@@ -78,8 +79,62 @@ fn the_backup_of_a_claim_counts_as_one_of_its_replica() {
     cluster.stead("restore pvc/data-db-1 -n shop --yes").says("the other replicas");
     has(cluster, "db-1", "midnight");
     cluster.kubectl("delete namespace shop").ok();
-    cluster.stead("restore ns/shop --yes").says("which lacks volumes");
+    cluster
+        .stead("restore ns/shop --yes")
+        .says("which lacks other volumes; `stead restore pvc/data-db-1 -n shop --backup");
     has(cluster, "db-1", "morning");
+}
+
+#[test]
+fn a_plan_needs_its_id_if_a_claim_was_saved_before_it_was_filled() {
+    let cluster = &Cluster::up("unfilled");
+    let mut template = pod(json!([]));
+    template["spec"]["containers"][0]["readinessProbe"] =
+        json!({"exec": {"command": ["test", "-e", "/data/rows"]}, "periodSeconds": 1});
+    let mut set = workload("StatefulSet", "db", template);
+    set["spec"]["volumeClaimTemplates"] = json!([sets::claim("data")]);
+    cluster.kubectl("create namespace shop").ok();
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    cluster.apply(&set.to_string());
+    write(cluster, "db-0", "morning");
+    cluster.wait("pod/db-0 -n shop", "condition=Ready");
+    cluster.stead("backup sts/db -n shop --to disk").ok();
+    cluster.kubectl("-n shop delete pvc data-db-0 --wait=false").ok();
+    cluster.eventually("stead status --data-dir data | grep 'is being deleted, but pod db-0 still uses it'");
+    cluster.kubectl("-n shop delete pod db-0").ok();
+    cluster.eventually("kubectl -n shop exec db-0 -- test ! -e /data/rows");
+    cluster.stead("backup sts/db -n shop --to disk").ok();
+    cluster.stead("restore sts/db -n shop --dry-run").says("claim shop/data-db-0 may be EMPTY in backup");
+    let refusal = cluster.stead("restore sts/db -n shop --yes");
+    assert!(refusal.code == 1 && refusal.out.contains("because a claim may be empty in its backup"), "{refusal}");
+
+    write(cluster, "db-0", "from a peer");
+    cluster.wait("pod/db-0 -n shop", "condition=Ready");
+    cluster.stead("backup sts/db -n shop --to disk").ok();
+    cluster.stead("restore sts/db -n shop --yes").ok();
+    has(cluster, "db-0", "from a peer");
+}
+
+#[test]
+fn an_undo_that_has_lost_a_snapshot_needs_its_plan() {
+    let cluster = &Cluster::up("partial-undo");
+    let mut set = workload("StatefulSet", "db", pod(json!([])));
+    set["spec"]["replicas"] = json!(2);
+    set["spec"]["volumeClaimTemplates"] = json!([sets::claim("data")]);
+    cluster.kubectl("create namespace shop").ok();
+    cluster.apply(&set.to_string());
+    write(cluster, "db-1", "morning");
+    cluster.stead("backup sts/db -n shop").ok();
+    let said = cluster.stead("restore sts/db -n shop --yes").ok();
+    let undo = said.split_whitespace().find(|word| word.starts_with("undo-")).unwrap();
+    let snapshot = format!("volumesnapshot/{undo}-data-db-0 -n shop");
+    let content = cluster.value(&snapshot, "volumesnapshotcontent/{.status.boundVolumeSnapshotContentName}");
+    cluster.kubectl(&format!("delete {content} --wait=false")).ok();
+    cluster.kubectl(&format!("patch {content} --type merge -p '{}'", json!({"metadata": {"finalizers": null}}))).ok();
+    cluster.wait(&snapshot, "jsonpath={.status.readyToUse}=false");
+    let refusal = cluster.stead(&format!("restore sts/db -n shop --backup {undo} --yes"));
+    assert!(refusal.code == 1 && refusal.out.contains("because a part of the undo cannot be read"), "{refusal}");
+    assert!(refusal.out.contains("the snapshot of claim shop/data-db-0 is unavailable"), "{refusal}");
 }
 
 #[test]

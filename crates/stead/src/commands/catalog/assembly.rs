@@ -21,7 +21,7 @@ use stead_kinds::stead::repository::RepositoryStatus;
 use stead_planner::application::objects_of;
 use stead_planner::claims::{Claims, join_application, key_of};
 use stead_planner::history::{RESTORED, Restore};
-use stead_planner::plan::{Doubt, Plan, Source, claims_of, plan};
+use stead_planner::plan::{Doubt, PassedOver, Plan, Source, claims_of, plan};
 use stead_planner::point::{Form, MIXED};
 use stead_planner::selection::{Objects, controller, uses_claim};
 use stead_planner::target::Target;
@@ -101,13 +101,17 @@ impl Catalog {
 
     /// Why a plan may not give the data that its user counts on. Only one who has seen it can agree to that.
     pub fn risk(&self, plan: &Plan) -> Option<&'static str> {
-        if self.query.backup.is_some() {
+        if plan.sources.values().any(|source| source.point.form == Form::Undo && source.point.any_damage().is_some()) {
+            Some("a part of the undo cannot be read")
+        } else if self.query.backup.is_some() {
             // Whoever names a backup has chosen.
             None
         } else if plan.takes_given_up_data() {
             Some("a replica would get data of a time that you have given up")
         } else if plan.takes_earlier_claim {
             Some("a backup is from before its claim was made anew")
+        } else if !self.unfilled_claims(plan).is_empty() {
+            Some("a claim may be empty in its backup")
         } else if self.successor.is_some() {
             Some("the cluster that has replaced this one has newer backups")
         } else if self.damaged_notes.is_some() {
@@ -119,7 +123,15 @@ impl Catalog {
 
     /// What a person has to know of a plan besides its sources.
     pub fn remarks(&self, plan: &Plan) -> Vec<String> {
-        let mut remarks = Vec::from_iter(plan.passed_over.iter().map(ToString::to_string));
+        // An undo counts only by its name, so nothing goes before it.
+        let passed_over = plan.passed_over.iter().filter(|one| one.point.form != Form::Undo || plan.sources.is_empty());
+        let mut remarks = Vec::from_iter(passed_over.map(ToString::to_string));
+        for claim in self.unfilled_claims(plan) {
+            let point = plan.sources[claim].point;
+            remarks.push(format!(
+                "claim {claim} may be EMPTY in {point}: it had replaced a deleted claim, and its pod was not ready"
+            ));
+        }
         remarks.extend(plan.splits.iter().map(ToString::to_string));
         remarks.extend(self.damaged_notes.as_deref().map(notes::warning_of_damage));
         if let Some(Backup { cluster, time, .. }) = &self.successor {
@@ -151,6 +163,20 @@ impl Catalog {
             remarks.extend(point.damage.as_ref().map(|why| format!("{point}{age} cannot be read: {why}")));
         }
         remarks
+    }
+
+    /// The claims that were perhaps saved before they had got data, while an older backup has that of an earlier claim.
+    fn unfilled_claims<'p>(&self, plan: &'p Plan) -> Vec<&'p String> {
+        let mut claims = Vec::new();
+        for (claim, source) in &plan.sources {
+            let has_earlier = |one: &PassedOver| one.why == Doubt::OfEarlierClaim && one.point.held.contains_key(claim);
+            if plan.passed_over.iter().any(has_earlier)
+                && self.entry_of(source.point).saved.as_ref().is_some_and(|saved| saved.is_unfilled(claim))
+            {
+                claims.push(claim);
+            }
+        }
+        claims
     }
 
     /// Restored objects take a backup again that was under way when they were saved.

@@ -236,6 +236,18 @@ impl<'a> Work<'a> {
         all.filter(|claim| !self.emptied.contains(claim)).collect()
     }
 
+    fn why_left_out(&self, claim: &str) -> String {
+        for point in self.assembly.catalog.points() {
+            if let Some(damage) = point.damaged_claims.get(claim) {
+                return format!("cannot be read from {point}: {damage}");
+            }
+            if point.is_backup_of_claim() && point.held.contains_key(claim) {
+                return format!("has only {point}, which `stead restore {}` takes", point.scope.arguments());
+            }
+        }
+        "is in no such backup".into()
+    }
+
     /// Whether this restore gives the claim the data of a backup, or empties it.
     fn fills(&self, name: &str) -> bool {
         self.assembly.plan.sources.contains_key(name) || self.emptied.contains(name)
@@ -358,9 +370,7 @@ impl<'a> Work<'a> {
                 } else {
                     ""
                 };
-                let is_damaged = |entry: &Entry| entry.point.damaged_claims.contains_key(&claim);
-                let why =
-                    if catalog.entries.iter().any(is_damaged) { "cannot be read" } else { "is in no such backup" };
+                let why = self.why_left_out(&claim);
                 self.remarks.push(format!("claim {claim} {why}, and keeps today's data{advice}"));
             }
         }
@@ -377,8 +387,10 @@ impl<'a> Work<'a> {
             if applications.insert(&claim.application) && self.leaves_other_replica(claim) {
                 let whole = claim.whole().arguments();
                 self.remarks.push(format!(
-                    "the other replicas of {whole} keep today's data. If they follow this one, let them copy it anew, or \
-                     take all back with `stead restore {whole}`. Then back up, so that one backup fits all of them"
+                    "the other replicas of {whole} keep today's data. If they follow this one, its older data can \
+                     DAMAGE theirs, and the undo does not have them: back them up first, or let one of them lead and \
+                     fill an empty member instead. To give up their data, let them copy this one anew and then back \
+                     up, or take all back with `stead restore {whole}`"
                 ));
             }
         }
