@@ -55,7 +55,7 @@ pub fn run(asked: &Restore, target: Target) -> Result<()> {
     ensure!(turn.try_lock().is_ok(), "another restore or a recovery is under way on this machine; nothing was changed");
     // The question may have waited for hours.
     let work = Work::plan(client, &catalog, asked)?;
-    shown.in_place.require_first().context("nothing was changed")?;
+    shown.in_place.require_first(&catalog.live).context("nothing was changed")?;
     ensure!(work.steps == shown.steps, "the plan has changed meanwhile, so nothing was changed; run this again");
     work.perform(client, &mut directories)?;
     notes::spread(client, asked.credentials.as_deref())?;

@@ -19,7 +19,8 @@ use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, RESTORE_COMMAND,
 use stead_kinds::persistentvolume::identity::Record;
 use stead_kinds::pod::placement::tolerates;
 use stead_kinds::statefulset::addresses::{POD_ADDRESSES, of_replica};
-use stead_planner::claims::{key_of, name_of};
+use stead_planner::claims::{Claims, key_of, name_of};
+use stead_planner::history::History;
 use stead_planner::point::{MIXED, UNDO};
 use stead_planner::selection::{Objects, uses_claim};
 use stead_transfer::saved::node_of;
@@ -186,8 +187,20 @@ impl<'a> InPlace<'a> {
         Ok(obstacles)
     }
 
-    /// Fails if another restore has touched a claim since this one was planned.
-    pub fn require_first(&self) -> Result<()> {
+    /// Fails if another restore has touched a claim since `planned` was read. The volumes are read only after the
+    /// backups, so they do not show a restore that has ended in between.
+    pub fn require_first(&self, planned: &Claims) -> Result<()> {
+        for (receiver, _) in &self.claims {
+            if let Some(then) = planned.get(&name_of(&receiver.claim))
+                && let Some(now) = self.client.object(&receiver.claim)?
+            {
+                ensure!(History::of(&now) == then.history, "{}", receiver.overtaken());
+            }
+        }
+        self.require_same_restores()
+    }
+
+    fn require_same_restores(&self) -> Result<()> {
         for (receiver, _) in &self.claims {
             let volume = self.client.object(&receiver.volume_key)?;
             ensure!(volume.is_none_or(|volume| receiver.has_same_restores(&volume)), "{}", receiver.overtaken());
@@ -234,7 +247,7 @@ impl<'a> InPlace<'a> {
     /// Reads all data while the pods still run.
     fn fetch(&self) -> Result<(Reserved, Vec<Fetched>)> {
         let mut reserved = Reserved::take(self.client, self.claims.iter().map(|(receiver, _)| receiver))?;
-        self.require_first()?;
+        self.require_same_restores()?;
         let mut fetched = Vec::new();
         for (receiver, filling) in &self.claims {
             fetched.push(receiver.fetch(self.client, filling.data(&name_of(&receiver.claim))?)?);
