@@ -141,10 +141,11 @@ fn of_namespace(
     sets.into_values().chain(others).collect()
 }
 
-/// Whether there are backups of a claim with this name, and none has today's data.
+/// Whether there are backups of an earlier claim with this name, and none of all replicas has today's data.
 fn has_only_earlier_backups(points: &[Point], claims: &Claims, name: &str) -> bool {
     let holders = Vec::from_iter(points.iter().filter(|point| point.held.contains_key(name)));
-    !holders.is_empty() && holders.iter().all(|point| !claims[name].existed_at(point.time))
+    let is_earlier = |point: &Point| !claims[name].existed_at(point.time);
+    holders.iter().any(|point| is_earlier(point)) && holders.iter().all(|point| is_earlier(point) || point.is_fragment)
 }
 
 /// Joins the claims of each application into one subject, whose kind is that of [`Subject::application`].

@@ -216,6 +216,9 @@ fn the_old_data_of_a_claim_that_has_started_empty_comes_before_its_backup() {
     assert!(!is_advised(world));
     back_up(world, "before", 100, None);
     assert!(is_advised(world));
+    back_up(world, "of-one", 250, None);
+    change(world, SET_BACKUP, "of-one", json!({"spec": {"ordinal": 1}}));
+    assert!(is_advised(world));
     back_up(world, "after", 300, None);
     assert!(!is_advised(world));
 }

@@ -68,18 +68,18 @@ impl Saved {
         self.manifest.find(&volume_key(claim).name)
     }
 
-    /// Whether the claim had started empty in the place of a deleted one, and its pod was not ready.
-    pub fn is_unfilled(&self, claim: &str) -> bool {
+    /// Whether the claim had started empty in the place of a deleted one, and no restore had filled it.
+    pub fn has_started_empty(&self, claim: &str) -> bool {
+        let Some(claim) = self.objects.get(&key_of(claim)) else { return false };
+        let annotations = &claim["metadata"]["annotations"];
+        annotations[EMPTIED].is_string() && annotations[RESTORED].is_null()
+    }
+
+    pub fn has_unready_pod(&self, claim: &str) -> bool {
         let key = key_of(claim);
-        let Some(annotations) = self.objects.get(&key).map(|claim| &claim["metadata"]["annotations"]) else {
-            return false;
-        };
         let is_ready = |condition: &Value| condition["type"] == "Ready" && condition["status"] == "True";
         let mut pods = self.objects.iter().filter(|(other, _)| other.kind == POD && other.namespace == key.namespace);
-        annotations[EMPTIED].is_string()
-            && annotations[RESTORED].is_null()
-            && pods
-                .any(|(_, pod)| uses_claim(pod, &key.name) && !list(&pod["status"]["conditions"]).iter().any(is_ready))
+        pods.any(|(_, pod)| uses_claim(pod, &key.name) && !list(&pod["status"]["conditions"]).iter().any(is_ready))
     }
 
     /// Tells the point of a backup of the cluster what that has.

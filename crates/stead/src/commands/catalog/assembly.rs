@@ -110,7 +110,7 @@ impl Catalog {
             Some("a replica would get data of a time that you have given up")
         } else if plan.takes_earlier_claim {
             Some("a backup is from before its claim was made anew")
-        } else if !self.unfilled_claims(plan).is_empty() {
+        } else if self.emptied_claims(plan).iter().any(|(claim, saved)| saved.has_unready_pod(claim)) {
             Some("a claim may be empty in its backup")
         } else if self.successor.is_some() {
             Some("the cluster that has replaced this one has newer backups")
@@ -126,11 +126,10 @@ impl Catalog {
         // An undo counts only by its name, so nothing goes before it.
         let passed_over = plan.passed_over.iter().filter(|one| one.point.form != Form::Undo || plan.sources.is_empty());
         let mut remarks = Vec::from_iter(passed_over.map(ToString::to_string));
-        for claim in self.unfilled_claims(plan) {
+        for (claim, saved) in self.emptied_claims(plan) {
             let point = plan.sources[claim].point;
-            remarks.push(format!(
-                "claim {claim} may be EMPTY in {point}: it had replaced a deleted claim, and its pod was not ready"
-            ));
+            let why = if saved.has_unready_pod(claim) { "its pod was not ready" } else { "has only what it got since" };
+            remarks.push(format!("claim {claim} may be EMPTY in {point}: it had replaced a deleted claim, and {why}"));
         }
         remarks.extend(plan.splits.iter().map(ToString::to_string));
         remarks.extend(self.damaged_notes.as_deref().map(notes::warning_of_damage));
@@ -165,15 +164,16 @@ impl Catalog {
         remarks
     }
 
-    /// The claims that were perhaps saved before they had got data, while an older backup has that of an earlier claim.
-    fn unfilled_claims<'p>(&self, plan: &'p Plan) -> Vec<&'p String> {
-        let mut claims = Vec::new();
+    /// The claims that were saved after they had started empty, while an older backup has an earlier claim's data.
+    fn emptied_claims<'p>(&self, plan: &'p Plan) -> BTreeMap<&'p String, &Saved> {
+        let mut claims = BTreeMap::new();
         for (claim, source) in &plan.sources {
             let has_earlier = |one: &PassedOver| one.why == Doubt::OfEarlierClaim && one.point.held.contains_key(claim);
             if plan.passed_over.iter().any(has_earlier)
-                && self.entry_of(source.point).saved.as_ref().is_some_and(|saved| saved.is_unfilled(claim))
+                && let Some(saved) = &self.entry_of(source.point).saved
+                && saved.has_started_empty(claim)
             {
-                claims.push(claim);
+                claims.insert(claim, saved);
             }
         }
         claims
