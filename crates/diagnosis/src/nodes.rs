@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use stead_api::Object;
 use stead_control::facts::backup::MANAGED_BY;
-use stead_control::names::{CLAIM, NODE, POD, SNAPSHOT, SNAPSHOT_CONTENT};
+use stead_control::names::{CLAIM, NODE, POD, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME};
 use stead_json::Value;
 use stead_kinds::persistentvolume::moves;
 
@@ -58,6 +58,13 @@ pub fn deletion(cluster: &Cluster, object: &Object, value: &Value) -> Option<Adv
     match (user.map(|pod| &*pod.key.name), message(value, "NamespaceContentRemaining", "True")) {
         (Some(pod), _) => {
             let volume = text(&value["spec"]["volumeName"]);
+            let spec = cluster.snapshot.find(VOLUME, "", volume).map(|volume| volume.value()["spec"].clone());
+            if spec.is_some_and(|spec| spec["persistentVolumeReclaimPolicy"] == "Retain") {
+                return advice!(
+                    "is being deleted, but pod {pod} still uses it",
+                    "its volume is retained; once the claim has gone with that pod, run: stead volume adopt {volume}"
+                );
+            }
             let patch = r#"{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}"#;
             advice!(
                 "is being deleted, but pod {pod} still uses it",

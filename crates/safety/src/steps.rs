@@ -55,6 +55,9 @@ pub fn of_claim(claim: &Object, facts: &Facts, fill: Option<&Fill>) -> Vec<Step>
         writes: vec![annotation(format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims/{name}"), key, value)],
     };
     let mut all = Vec::new();
+    if claim.meta.is_deleting() {
+        return all;
+    }
     if fill.is_some_and(|fill| fill::is_outgrown(claim, fill)) && fill::bound(claim) <= Some(fill::requested(claim)) {
         let bound = Quantity::from_bytes(fill::requested(claim).saturating_mul(4).try_into().unwrap_or(i64::MAX));
         all.push(annotate(

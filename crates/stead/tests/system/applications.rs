@@ -101,6 +101,10 @@ fn a_plan_needs_its_id_if_a_claim_was_saved_before_it_was_filled() {
     cluster.stead("backup sts/db -n shop --to disk").ok();
     cluster.kubectl("-n shop delete pvc data-db-0 --wait=false").ok();
     cluster.eventually("stead status --data-dir data | grep 'is being deleted, but pod db-0 still uses it'");
+    let retain = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
+    let volume = cluster.value("pvc/data-db-0 -n shop", "{.spec.volumeName}");
+    cluster.kubectl(&format!("patch pv {volume} -p '{retain}'")).ok();
+    cluster.eventually(&format!("stead status --data-dir data | grep 'run: stead volume adopt {volume}'"));
     cluster.kubectl("-n shop delete pod db-0").ok();
     cluster.eventually("kubectl -n shop exec db-0 -- test ! -e /data/rows");
     cluster.stead("backup sts/db -n shop --to disk").ok();
@@ -111,8 +115,28 @@ fn a_plan_needs_its_id_if_a_claim_was_saved_before_it_was_filled() {
     write(cluster, "db-0", "from a peer");
     cluster.wait("pod/db-0 -n shop", "condition=Ready");
     cluster.stead("backup sts/db -n shop --to disk").ok();
-    cluster.stead("restore sts/db -n shop --yes").ok();
+    cluster.stead("restore sts/db -n shop --yes").says("had replaced a deleted claim, and has only what it got since");
     has(cluster, "db-0", "from a peer");
+}
+
+#[test]
+fn a_deleted_claim_is_backed_up_while_its_pod_keeps_it() {
+    let cluster = &Cluster::up("last-backup");
+    let mut set = workload("StatefulSet", "db", pod(json!([])));
+    set["spec"]["volumeClaimTemplates"] = json!([sets::claim("data")]);
+    cluster.kubectl("create namespace shop").ok();
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    cluster.apply(&set.to_string());
+    for target in ["pvc/data-db-0", "ns/shop"] {
+        write(cluster, "db-0", target);
+        cluster.kubectl("-n shop delete pvc data-db-0 --wait=false").ok();
+        cluster.stead(&format!("backup {target} -n shop --to disk")).says("1 claims");
+        cluster.kubectl("-n shop delete pod db-0").ok();
+        cluster.eventually("kubectl -n shop exec db-0 -- test ! -e /data/rows");
+        let plan = cluster.stead(&format!("restore {target} -n shop --dry-run")).ok();
+        cluster.sh(plan.trim().lines().last().unwrap()).says("has its data back");
+        has(cluster, "db-0", target);
+    }
 }
 
 #[test]

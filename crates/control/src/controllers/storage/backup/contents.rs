@@ -19,7 +19,7 @@ use crate::controllers::storage::volume::{directory, identity, snapshot};
 use crate::controllers::workloads::statefulset::claims;
 use crate::controllers::workloads::statefulset::set::Set;
 use crate::facts::backup::{made_for, set_of};
-use crate::facts::names::{CLAIM, SERVICE, SET_BACKUP, STATEFUL_SET};
+use crate::facts::names::{CLAIM, POD, SERVICE, SET_BACKUP, STATEFUL_SET};
 use crate::facts::{self, matching};
 use crate::plan::View;
 
@@ -100,7 +100,7 @@ pub fn record_application(view: &View, backup: &Object, state: &mut SetBackup) -
     for claim in part_of(&claims_in(&objects), &target).keys().filter_map(|name| view.at(&key_of(name))) {
         let reason = match directory::volume_of(view, claim) {
             _ if is_excluded_from_backup(claim) => format!("it has the annotation {EXCLUDE_FROM_BACKUP}"),
-            _ if claim.meta.is_deleting() => "it is being deleted".into(),
+            _ if is_about_to_vanish(view, claim) => "it is being deleted".into(),
             Some(volume) if directory::is_directory(volume) => {
                 volumes.push(copied(claim, volume));
                 continue;
@@ -114,6 +114,12 @@ pub fn record_application(view: &View, backup: &Object, state: &mut SetBackup) -
     }
     state.status = BackupStatus { left_out, ..begin(view, backup, volumes)? };
     Ok(())
+}
+
+/// A deleted claim stays as long as a pod uses it, and that is the last chance to back it up.
+fn is_about_to_vanish(view: &View, claim: &Object) -> bool {
+    let keeps_claim = |pod: &Object| !pod.meta.is_deleting() && uses_claim(&pod.value(), &claim.key.name);
+    claim.meta.is_deleting() && !view.list(POD, &claim.key.namespace).any(|pod| keeps_claim(pod))
 }
 
 fn copied(claim: &Object, volume: &Object) -> CopiedClaim {
