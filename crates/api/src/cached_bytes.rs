@@ -21,7 +21,8 @@ impl CachedBytes {
     pub fn new(bytes: Bytes) -> Option<CachedBytes> {
         let held = HELD.fetch_add(bytes.len(), Relaxed) + bytes.len();
         // Dropping the value beyond the limit subtracts its size again.
-        Some(CachedBytes(bytes)).filter(|_| held <= HELD_MAX.load(Relaxed))
+        let cached = CachedBytes(bytes);
+        (held <= HELD_MAX.load(Relaxed)).then_some(cached)
     }
 
     pub fn bytes(&self) -> &Bytes {

@@ -39,7 +39,8 @@ pub fn data_dir(name: &str) -> Result<PathBuf, String> {
 fn of_user(of_machine: &Path) -> Option<PathBuf> {
     let variable = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let base = variable("XDG_DATA_HOME").or_else(|| Some(variable("HOME")?.join(".local/share")))?;
-    Some(base.join(of_machine.strip_prefix("/var/lib").ok()?)).filter(|_| !stead_io::user::is_root())
+    let below = of_machine.strip_prefix("/var/lib").ok()?;
+    (!stead_io::user::is_root()).then(|| base.join(below))
 }
 
 /// An ordinary user means their own cluster of a name, unless they have none, start none, and the machine has one.

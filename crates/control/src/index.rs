@@ -146,7 +146,7 @@ impl Index {
     /// Applies the writes that have led to a snapshot. Returns the pending pods whose turn has come.
     pub fn apply<'e>(&mut self, events: impl IntoIterator<Item = &'e Arc<Event>>, snapshot: &Snapshot) -> Vec<Key> {
         for event in events {
-            self.follow(event.old.as_ref(), Some(&event.object).filter(|_| !event.deleted), snapshot);
+            self.follow(event.old.as_ref(), (!event.deleted).then_some(&event.object), snapshot);
         }
         self.service_endpoints.follow_zones(&self.selectors, snapshot);
         self.scheduling.pending_pods.take_turns()

@@ -115,7 +115,10 @@ fn waiting(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
     if let Some(init) =
         list(&status["initContainerStatuses"]).iter().rfind(is_running).filter(|_| status["phase"] == "Pending")
     {
-        let init = Some(text(&init["name"])).filter(|_| waited >= 6 * PATIENCE_SECONDS)?;
+        if waited < 6 * PATIENCE_SECONDS {
+            return None;
+        }
+        let init = text(&init["name"]);
         let advice = advice!(
             "still waits for its init container {init}",
             "give it restartPolicy: Always if it never ends, or see what it waits for: kubectl -n {namespace} logs {name} -c {init}"

@@ -131,7 +131,7 @@ fn verdict(loss: Loss, Source { point, doubt }: Source, name: &str, claim: &Clai
     Verdict {
         hazard,
         outcome,
-        as_of: Some(point.time).filter(|_| !point.is_misdated && !is_given_up),
+        as_of: (!point.is_misdated && !is_given_up).then_some(point.time),
         why: doubt.map_or_else(|| format!("{point}{condition}"), |doubt| format!("{point}, {doubt}")),
         command: Some(command),
     }

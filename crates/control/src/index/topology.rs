@@ -42,7 +42,7 @@ impl Topology {
     pub fn of_spread(constraint: &TopologySpreadConstraint, spec: &PodSpec) -> Topology {
         let key = constraint.topology_key.clone();
         let required = spec.topology_spread_constraints.iter().flatten().filter(|other| is_required(other));
-        let placement = Some(spec).filter(|_| honours_affinity(constraint));
+        let placement = honours_affinity(constraint).then_some(spec);
         let honours_taints = constraint.node_taints_policy.as_deref() == Some("Honor");
         let eligible = Eligible {
             other_keys: required.map(|other| &other.topology_key).filter(|other| **other != key).cloned().collect(),
@@ -87,7 +87,9 @@ fn honours_affinity(constraint: &TopologySpreadConstraint) -> bool {
 /// The names or hostnames of the only nodes that can count for a constraint, if the pod lists them. Such pods get no
 /// sums for their nodes, because each pod of a DaemonSet would need its own.
 pub fn listed_hosts<'s>(constraint: &TopologySpreadConstraint, spec: &'s PodSpec) -> Option<Vec<&'s String>> {
-    let spec = Some(spec).filter(|_| honours_affinity(constraint))?;
+    if !honours_affinity(constraint) {
+        return None;
+    }
     if let Some(host) = spec.node_selector.as_ref().and_then(|labels| labels.get(HOSTNAME)) {
         return Some(vec![host]);
     }

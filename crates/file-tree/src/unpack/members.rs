@@ -343,7 +343,7 @@ impl Records {
                 "GNU.sparse.map" => {
                     let numbers = text(value).ok_or_else(malformed)?.split(',').map(str::parse::<u64>);
                     let numbers: Vec<u64> = numbers.collect::<Result<_, _>>().map_err(|_| malformed())?;
-                    records.pieces = numbers.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect();
+                    records.pieces = numbers.as_chunks().0.iter().map(|&[offset, length]| (offset, length)).collect();
                 }
                 _ => {}
             }

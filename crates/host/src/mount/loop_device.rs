@@ -85,7 +85,8 @@ pub fn attached(path: &Path) -> io::Result<Vec<PathBuf>> {
 /// The path of the block device with these numbers, if it is a loop device.
 pub fn with_numbers(major: u32, minor: u32) -> Option<PathBuf> {
     let device = fs::canonicalize(format!("/sys/dev/block/{major}:{minor}")).ok()?;
-    Some(Path::new("/dev").join(device.file_name()?)).filter(|_| device.join("loop").exists())
+    let name = device.file_name()?;
+    device.join("loop").exists().then(|| Path::new("/dev").join(name))
 }
 
 /// Detaches the files below a directory. The kernel waits with each until nobody has its device open.

@@ -41,7 +41,7 @@ pub fn validate_pod(at: Path, spec: &PodSpec, errors: &mut Errors) {
         let of_network = sysctl.name.replace('/', ".").starts_with("net.");
         let shared = match spec.host_network == Some(true) && of_network {
             true => Some("hostNetwork"),
-            false => Some("hostIPC").filter(|_| spec.host_ipc == Some(true) && is_of_ipc(&sysctl.name)),
+            false => (spec.host_ipc == Some(true) && is_of_ipc(&sysctl.name)).then_some("hostIPC"),
         };
         if let Some(field) = shared {
             at.child("name").invalid(

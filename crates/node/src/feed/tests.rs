@@ -64,7 +64,7 @@ fn frames_add_up_to_the_whole() {
             4 => (POLICIES, "only", json!({})),
             _ => ("secrets", name, json!({})),
         };
-        write(&mut server, kind, name, Some(spec).filter(|_| below(3) > 0));
+        write(&mut server, kind, name, (below(3) > 0).then_some(spec));
         if below(4) == 0 {
             assert_eq!(
                 follow(&mut feed, &server, &mut mirror),

@@ -173,6 +173,7 @@ impl PodConnection {
     ///
     /// # Errors
     /// When the connection breaks before the answer begins.
+    #[expect(clippy::result_large_err, reason = "the error gives back the request, which is as large as an answer")]
     pub async fn send(
         self,
         request: Request<Upload>,

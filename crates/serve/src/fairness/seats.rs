@@ -49,7 +49,7 @@ impl Seats {
     fn take(&self, width: u32) -> bool {
         let size = self.size.load(SeqCst);
         let more = |taken: u32| taken.checked_add(width).filter(|taken| *taken <= size);
-        self.taken.fetch_update(SeqCst, SeqCst, more).is_ok()
+        self.taken.try_update(SeqCst, SeqCst, more).is_ok()
     }
 
     fn give_back(&self, width: u32) {

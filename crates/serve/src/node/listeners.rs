@@ -50,7 +50,7 @@ fn ipv4(hex: &str) -> Option<Ipv4Addr> {
         return word(0).map(Ipv4Addr::from);
     }
     let mut bytes = [0; 16];
-    for (nth, four) in bytes.chunks_exact_mut(4).enumerate() {
+    for (nth, four) in bytes.as_chunks_mut::<4>().0.iter_mut().enumerate() {
         four.copy_from_slice(&word(nth * 8)?);
     }
     match Ipv6Addr::from(bytes) {

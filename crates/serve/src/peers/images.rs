@@ -70,7 +70,7 @@ fn receive(server: &Server, runtime: &Handle, own: &Host, image: &str, holder: S
     let is_trusted = server.plane.head().store.snapshot.find("nodes", "", &holder).is_some_and(|node| is_server(node));
     own.image_store().receive(
         image,
-        Some(&*holder).filter(|_| !is_trusted),
+        (!is_trusted).then_some(&*holder),
         &runtime.block_on(pipe::open(&server.outbound, &peer, &url))?,
     )?;
     tracing::info!("image {image} has come from node {holder}");

@@ -212,7 +212,7 @@ fn write_sets(desired: &Desired, sets: &Sets, plan: &mut Plan) {
         plan.actions.push(Action::Update {
             kind: REPLICA_SET,
             value,
-            on_success: Some(note).filter(|_| before != after),
+            on_success: (before != after).then_some(note),
             on_failure: None,
         });
     }
@@ -259,7 +259,7 @@ fn create(desired: &Desired, sets: &Sets, replicas: i64, plan: &mut Plan) -> Cre
     plan.actions.push(Action::Create {
         kind: REPLICA_SET,
         value,
-        on_success: Some(Note::normal(&desired.object.key, "ScalingReplicaSet", message)).filter(|_| replicas > 0),
+        on_success: (replicas > 0).then(|| Note::normal(&desired.object.key, "ScalingReplicaSet", message)),
         on_failure: Some(Note::warning(
             &desired.object.key,
             "ReplicaSetCreateError",

@@ -151,7 +151,7 @@ fn free_address(view: &View, pod: &Object) -> Option<Ipv4Addr> {
     let first = last + 2 - i64::from(range.size() / 16);
     let of_nodes = view.index.scheduling.nodes.pod_ranges_from(u32::try_from(first).ok()?.into());
     let of_nodes: NumberSet = of_nodes.map(|(end, start)| number(start).max(first)..=number(end)).collect();
-    let all = NumberSet::from_iter([first..=last]);
+    let all = NumberSet::from_iter(std::iter::once(first..=last));
     let free_up_to = |mut from: i64| loop {
         let unreserved = all.previous_without(reserved, from)?;
         from = all.previous_without(&of_nodes, unreserved)?;
