@@ -72,8 +72,7 @@ const LINES_MAX: usize = 600;
 /// The width in `rustfmt.toml`. rustfmt does not apply it to comments.
 const COLUMNS_MAX: usize = 120;
 /// The only files with unsafe code.
-const UNSAFE_FILES: [&str; 3] =
-    ["crates/host/src/sys.rs", "crates/file-tree/src/sys.rs", "crates/allocator/src/lib.rs"];
+const UNSAFE_FILES: [&str; 2] = ["crates/host/src/sys.rs", "crates/file-tree/src/sys.rs"];
 /// What may remove trees by itself: tools, the `rm` that runs in containers, and cgroups, which have no files to lose.
 const OWN_REMOVALS: [&str; 5] =
     ["xtask/", "crates/bench/", "crates/fuzz/", "crates/demo/", "crates/host/src/cgroup.rs"];

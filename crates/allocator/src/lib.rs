@@ -2,7 +2,6 @@
 //!
 //! A write allocates and frees hundreds of small values on one thread. With the C library's allocator that took a third
 //! of the thread's time.
-#![allow(unsafe_code)]
 
 use std::cell::Cell;
 use std::sync::atomic::AtomicUsize;
@@ -29,7 +28,6 @@ pub fn trim() {
 pub fn follow_trim() {
     let trims = TRIMS.load(Relaxed);
     if TRIMS_FOLLOWED.replace(trims) != trims {
-        // SAFETY: any argument is valid, and mimalloc takes its own locks.
-        unsafe { libmimalloc_sys::mi_collect(true) };
+        mimalloc::collect(true);
     }
 }

@@ -14,6 +14,7 @@ use stead_json::{Map, Value};
 mod lines;
 mod parsed;
 mod print;
+mod quoted;
 mod yaml;
 
 use parsed::DUPLICATES_MAX;

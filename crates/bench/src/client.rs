@@ -62,7 +62,7 @@ impl Target {
         for certificate in CertificateDer::pem_slice_iter(&authority) {
             roots.add(certificate?)?;
         }
-        let mut provider = rustls::crypto::ring::default_provider();
+        let mut provider = Arc::unwrap_or_clone(stead_tls::provider());
         provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
         let builder = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()?

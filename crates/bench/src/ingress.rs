@@ -162,7 +162,7 @@ async fn ask<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) -> Result<(S, Str
 fn trusting(certificate: &str) -> Result<TlsConnector> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(certificate)?)?;
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(stead_tls::provider());
     Ok(Arc::new(builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth())
         .into())
 }

@@ -184,7 +184,8 @@ fn a_server_that_stops_reading_is_heard() {
 fn tls_carries_the_token_and_an_early_refusal() {
     let own = rcgen::generate_simple_self_signed(["kubernetes".to_owned()]).unwrap();
     let key = PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let builder = rustls::ServerConfig::builder_with_provider(stead_tls::provider());
+    let config = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let config = config.with_single_cert(vec![own.cert.der().clone()], key).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let access = Access {

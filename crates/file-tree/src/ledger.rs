@@ -160,7 +160,7 @@ pub(crate) fn read_checked<T: DeserializeOwned>(file: &Path) -> io::Result<T> {
 
 /// A crash or a second writer can spoil the file, which its reader notices.
 pub(crate) fn write_checked(file: &Path, value: &impl Serialize) -> io::Result<()> {
-    let mut bytes = postcard::to_allocvec(value).map_err(|error| io::Error::other(error.to_string()))?;
+    let mut bytes = postcard::to_vec(value).map_err(|error| io::Error::other(error.to_string()))?;
     bytes.extend(checksum(&bytes));
     let fresh = file.with_extension("new");
     Room::of(file.parent().unwrap_or(file))?.require(bytes.len() as u64, 1)?;

@@ -424,7 +424,7 @@ fn create(dir: &Path, record: &ContainerRecord, cgroups: &Cgroups) -> io::Result
     sys::default_signals();
     sys::leave_session_keyring();
     sys::set_undumpable()?;
-    let mut container = stage::with(dir, spec, cgroups, |bundle| {
+    let (mut container, _) = stage::with(dir, spec, cgroups, |bundle| {
         builder.as_init(bundle).with_systemd(false).with_detach(true).build().map_err(|e| describe(&e))
     })?;
     if let Some(listener) = terminal {

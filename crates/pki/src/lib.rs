@@ -275,7 +275,7 @@ mod tests {
         for one in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {
             roots.add(one.unwrap()).unwrap();
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = stead_tls::provider();
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().unwrap();
         let shown = CertificateDer::from_pem_slice(identity.certificate.as_bytes()).unwrap();
         let name = ServerName::try_from("localhost").unwrap();

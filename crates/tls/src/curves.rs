@@ -6,7 +6,6 @@ use p521::ecdsa::signature::Signer as _;
 use p521::ecdsa::signature::hazmat::PrehashVerifier;
 use p521::pkcs8::DecodePrivateKey;
 use ring::digest::{self, SHA256, SHA384, SHA512};
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::{ActiveKeyExchange, CryptoProvider, KeyProvider, SharedSecret, SupportedKxGroup};
 use rustls::pki_types::{
     AlgorithmIdentifier, InvalidSignature, PrivateKeyDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer,
@@ -30,7 +29,9 @@ static P521_SHA384: Ecdsa = Ecdsa { curve: alg_id::ECDSA_P521, id: alg_id::ECDSA
 
 pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
-        let mut provider = CryptoProvider { key_provider: &P521, ..default_provider() };
+        #[expect(deprecated, reason = "for post-quantum key exchange, rustls needs a second C library beside ring")]
+        let of_ring = rustls::crypto::ring::default_provider();
+        let mut provider = CryptoProvider { key_provider: &P521, ..of_ring };
         // A server of TLS 1.2 uses its certificate only if the client names the curve here.
         provider.kx_groups.push(&P521);
         let algorithms = &mut provider.signature_verification_algorithms;

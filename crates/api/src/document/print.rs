@@ -66,7 +66,7 @@ fn scalar(text: &str) -> String {
     if starts && !word && text.chars().all(plain) && !text.ends_with(':') {
         text.to_owned()
     } else {
-        Value::from(text).to_string()
+        super::quoted::escape_unprintable(&Value::from(text).to_string())
     }
 }
 

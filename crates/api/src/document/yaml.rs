@@ -7,6 +7,7 @@ use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Tag};
 use stead_json::{Map, Value};
 
 use super::parsed::{DUPLICATES_MAX, Document, Duplicates, ParseError};
+use super::quoted;
 
 const DEPTH_MAX: usize = 100;
 /// The maximum number of values that aliases may add to a document, against "billion laughs" attacks.
@@ -16,9 +17,6 @@ const ALIAS_BYTES_MAX: usize = 4 << 20;
 /// Each anchor keeps a copy of its value, so anchors within each other multiply a document.
 const ANCHORED_NODES_MAX: usize = 5 * ALIAS_NODES_MAX;
 const EXCESSIVE_ALIASING: &str = "document contains excessive aliasing";
-
-/// Enough for a tab in each line of a manifest of 20 KB.
-const REPARSED_BYTES_MAX: usize = 16 << 20;
 
 /// Parses the first document; null if there is none.
 pub fn parse_yaml(text: &str) -> Result<Document, ParseError> {
@@ -37,27 +35,18 @@ pub fn parse_yaml_documents(text: &str) -> Result<Vec<Document>, ParseError> {
     Ok(all)
 }
 
-/// The parser refuses a value that only tabs separate from its colon. It alone knows which colons are inside of texts,
-/// so each refusal gets a space and another pass.
-fn with_spaces_after_tabs(text: &str) -> Cow<'_, str> {
-    let mut text = Cow::Borrowed(text);
-    let passes = if text.contains(":\t") { REPARSED_BYTES_MAX / text.len() } else { 0 };
-    for _ in 0..passes {
-        let error = Parser::new_from_str(&text).find_map(Result::err);
-        let Some(error) = error.filter(|error| error.info().starts_with("':' must be followed")) else { break };
-        let line: usize = text.split_inclusive('\n').take(error.marker().line() - 1).map(str::len).sum();
-        let rest = text.get(line..).unwrap_or_default();
-        let column: usize = rest.chars().take(error.marker().col()).map(char::len_utf8).sum();
-        if !rest.get(..column).is_some_and(|before| before.ends_with('\t')) {
-            break;
+fn documents(text: &str, limit: usize) -> Result<Vec<Document>, ParseError> {
+    match strict_documents(text, limit) {
+        Err(error) if error.0.ends_with(quoted::UNINDENTED) => strict_documents(&quoted::indent_all(text), limit),
+        // Clients send JSON to apply an object.
+        Err(error) if error.0.ends_with(quoted::UNPRINTABLE) && super::parse_json(text.as_bytes()).is_ok() => {
+            strict_documents(&quoted::escape_unprintable(text), limit)
         }
-        text.to_mut().insert(line + column, ' ');
+        parsed => parsed,
     }
-    text
 }
 
-fn documents(text: &str, limit: usize) -> Result<Vec<Document>, ParseError> {
-    let text = &with_spaces_after_tabs(text);
+fn strict_documents(text: &str, limit: usize) -> Result<Vec<Document>, ParseError> {
     let mut found = Vec::new();
     let mut builder = Builder::default();
     for event in Parser::new_from_str(text) {
@@ -366,6 +355,32 @@ mod tests {
         let all = parse_yaml_all("---\na: 1\n---\n# nothing\n---\nb: 2\n...\n").expect("documents");
         assert_eq!(all, [json!({"a": 1}), json!({"b": 2})]);
         check("", Value::Null);
+    }
+
+    #[test]
+    fn quoted_text_may_go_on_without_indentation() {
+        check("args:\n- \"one\ntwo\"\n- 'it''s\n\nthree'", json!({"args": ["one two", "it's\nthree"]}));
+        check("é:\r\n  é: \"a\\\"\r\nb\\\r\nc\"\r\nd: 1", json!({"é": {"é": "a\" bc"}, "d": 1}));
+        check("a:\r- 'b\rc'", json!({"a": ["b c"]}));
+        for unclosed in ["a: 'b\nc: d", "a: 'b\nc\n---\nd'"] {
+            let error = parse_yaml(unclosed).expect_err("the quote is not closed");
+            assert!(error.0.contains("line 1: while scanning a quoted scalar, found unexpected"), "{error}");
+        }
+        let wide = format!("a: {}'{}'", " ".repeat(100_000), "\nb".repeat(100_000));
+        assert!(parse_yaml(&wide).expect_err("it would take 10 GB").0.ends_with(quoted::UNINDENTED));
+    }
+
+    #[test]
+    fn control_characters_come_through_json_and_printed_yaml() {
+        let value = json!({"a\u{7f}": "\u{1b}\u{7f}\u{85}\u{92}\u{ffff}é"});
+        check(&value.to_string(), value.clone());
+        check(&crate::document::print_yaml(&value), value);
+        assert!(parse_yaml("a: '\u{7f}'").expect_err("as upstream").0.ends_with(quoted::UNPRINTABLE));
+    }
+
+    #[test]
+    fn a_tab_may_follow_a_colon() {
+        check("a:\tb\nc:\t-1\nd: 'e:\tf'", json!({"a": "b", "c": -1, "d": "e:\tf"}));
     }
 
     #[test]

@@ -134,10 +134,13 @@ fn refuse_if(call: &str, mask: u64, value: u64) -> Value {
     json!({"names": [call], "action": "SCMP_ACT_ERRNO", "errnoRet": libc::EPERM, "args": [condition]})
 }
 
-/// Profiles have the mask of a comparison in `value`, as runc reads them. libcontainer takes it from `valueTwo`.
+/// Makes libcontainer read a profile as runc does.
 pub fn for_libcontainer(mut profile: Value) -> Value {
+    remove_unused_errno(&mut profile, "defaultAction", "defaultErrnoRet");
     for rule in profile.get_mut("syscalls").and_then(Value::as_array_mut).into_iter().flatten() {
+        remove_unused_errno(rule, "action", "errnoRet");
         for condition in rule.get_mut("args").and_then(Value::as_array_mut).into_iter().flatten() {
+            // Profiles have the mask in `value`. libcontainer takes it from `valueTwo`.
             if condition["op"] == "SCMP_CMP_MASKED_EQ" {
                 let mask = condition["value"].take();
                 condition["value"] = json!(condition["valueTwo"].as_u64().unwrap_or(0));
@@ -148,9 +151,28 @@ pub fn for_libcontainer(mut profile: Value) -> Value {
     profile
 }
 
+/// libcontainer refuses an error number beside an action that returns none. A profile has one there after its owner
+/// has changed the action to `SCMP_ACT_LOG`, to see what it would refuse.
+fn remove_unused_errno(rule: &mut Value, action_key: &str, errno_key: &str) {
+    let is_used = matches!(rule[action_key].as_str(), Some("SCMP_ACT_ERRNO" | "SCMP_ACT_TRACE"));
+    if !is_used && let Some(fields) = rule.as_object_mut() {
+        fields.remove(errno_key);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_actions_that_return_an_error_number_keep_it() {
+        let refusal = json!({"names": ["mount"], "action": "SCMP_ACT_ERRNO", "errnoRet": 1});
+        let written = json!({"defaultAction": "SCMP_ACT_LOG", "defaultErrnoRet": 38,
+            "syscalls": [refusal, {"names": ["read"], "action": "SCMP_ACT_ALLOW", "errnoRet": 0}]});
+        let expected = json!({"defaultAction": "SCMP_ACT_LOG",
+            "syscalls": [refusal, {"names": ["read"], "action": "SCMP_ACT_ALLOW"}]});
+        assert_eq!(for_libcontainer(written), expected);
+    }
 
     #[test]
     fn a_capability_allows_the_system_calls_that_it_covers() {

@@ -409,7 +409,6 @@ pub fn oci(spec: &ContainerSpec, context: &Context, seccomp_profile: Option<Valu
         },
     });
     if spec.security.no_new_privileges {
-        // Set only if true: libcontainer treats any value as true when it decides how to load the seccomp filter.
         config["process"]["noNewPrivileges"] = json!(true);
     }
     if context.mounts.iter().any(BindMount::is_node_dev) {

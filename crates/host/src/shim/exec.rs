@@ -112,9 +112,12 @@ fn start(spec: &ExecSpec, executor: JoinExecutor) -> io::Result<Pid> {
     sys::close_on_exec_from(3);
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     // libcontainer leaves a socket beside the container's state for each command, so it gets a copy of the state.
-    let state = Path::new(&spec.id).join("state.json");
-    fs::create_dir_all(spec.scratch.join(&spec.id))?;
-    fs::copy(spec.libcontainer_root.join(&state), spec.scratch.join(&state))?;
+    let state = spec.libcontainer_root.join(&spec.id);
+    let copy = spec.scratch.join(&spec.id);
+    fs::create_dir_all(&copy)?;
+    for file in ["state.json", "youki_config.json"] {
+        fs::copy(state.join(file), copy.join(file))?;
+    }
     let mut builder = ContainerBuilder::new(spec.id.clone(), SyscallType::Linux)
         .with_root_path(&spec.scratch)
         .map_err(io::Error::other)?
@@ -130,7 +133,7 @@ fn start(spec: &ExecSpec, executor: JoinExecutor) -> io::Result<Pid> {
     sys::set_undumpable()?;
     let built = builder.as_tenant().with_detach(true).with_process(Some(spec.scratch.join(PROCESS_FILE))).build();
     sys::ignore_sigpipe(true);
-    let pid = built.map_err(|error| io::Error::other(innermost(&error)))?;
+    let (pid, _) = built.map_err(|error| io::Error::other(innermost(&error)))?;
     if let Some(listener) = terminal {
         let server = UnixStream::from(sys::inherited_fd(0)?);
         send(&server, b"\n", &[receive_terminal(&listener)?.into()])?;

@@ -11,16 +11,16 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
-use sha_crypt::{Sha256Params, Sha512Params, sha256_crypt_b64, sha512_crypt_b64};
+use sha_crypt::{Params, sha256_crypt, sha512_crypt};
 use stead_io::task;
 
 /// Right passwords that one worker remembers.
 const PROVEN_MAX: usize = 4096;
 /// The highest cost of a stored password. A higher cost would take seconds of each attempt.
 const BCRYPT_COST_MAX: u32 = 14;
-const ROUNDS_MAX: usize = 500_000;
+const ROUNDS_MAX: u32 = 500_000;
 /// The rounds of `$5$` and `$6$` without a number.
-const ROUNDS: usize = 5000;
+const ROUNDS: u32 = 5000;
 
 /// One worker's cache of password checks.
 #[derive(Default)]
@@ -114,7 +114,7 @@ fn bcrypt_cost(stored: &str) -> Option<u32> {
 }
 
 /// Kind, rounds and salt of `$5$…` and `$6$…`, with `rounds=N$` between or without.
-fn sha_crypt_parts(stored: &str) -> Option<(char, Option<usize>, &str)> {
+fn sha_crypt_parts(stored: &str) -> Option<(char, Option<u32>, &str)> {
     const SALT_MAX: usize = 16;
     let mut parts = stored.strip_prefix('$')?.split('$');
     let kind = match parts.next()? {
@@ -131,15 +131,27 @@ fn sha_crypt_parts(stored: &str) -> Option<(char, Option<usize>, &str)> {
 }
 
 /// The digest of `crypt` that SHA-2 is the foundation of, in the form of the stored one.
+///
+/// The library's own check of stored passwords refuses salts that `openssl passwd` takes.
 fn crypt_sha(password: &[u8], stored: &str) -> Option<String> {
     let (kind, rounds, salt) = sha_crypt_parts(stored)?;
-    let count = rounds.unwrap_or(ROUNDS);
-    let made = match kind {
-        '5' => sha256_crypt_b64(password, salt.as_bytes(), &Sha256Params::new(count).ok()?).ok()?,
-        _ => sha512_crypt_b64(password, salt.as_bytes(), &Sha512Params::new(count).ok()?).ok()?,
-    };
+    let params = Params::new(rounds.unwrap_or(ROUNDS)).ok()?;
     let rounds = rounds.map(|rounds| format!("rounds={rounds}$")).unwrap_or_default();
-    Some(format!("${kind}${rounds}{salt}${made}"))
+    let mut out = format!("${kind}${rounds}{salt}$");
+    if kind == '5' {
+        let digest = sha256_crypt(password, salt.as_bytes(), params);
+        for group in 0..10 {
+            push_letters(&mut out, [0, 10, 20].map(|offset| digest[(21 * group + offset) % 30]), 4);
+        }
+        push_letters(&mut out, [0, digest[31], digest[30]], 3);
+    } else {
+        let digest = sha512_crypt(password, salt.as_bytes(), params);
+        for group in 0..21 {
+            push_letters(&mut out, [0, 21, 42].map(|offset| digest[(22 * group + offset) % 63]), 4);
+        }
+        push_letters(&mut out, [0, 0, digest[63]], 2);
+    }
+    Some(out)
 }
 
 /// The MD5 based digest of FreeBSD's `crypt`, which Apache calls apr1.
@@ -171,16 +183,17 @@ fn crypt_md5(password: &[u8], salt: &str, kind: &str) -> String {
     }
     let mut out = format!("{kind}{}$", String::from_utf8_lossy(salt));
     let order = [[0, 6, 12], [1, 7, 13], [2, 8, 14], [3, 9, 15], [4, 10, 5]];
-    for [high, middle, low] in order {
-        let three = u32::from(last[high]) << 16 | u32::from(last[middle]) << 8 | u32::from(last[low]);
-        push_letters(&mut out, three, 4);
+    for group in order {
+        push_letters(&mut out, group.map(|index| last[index]), 4);
     }
-    push_letters(&mut out, last[11].into(), 2);
+    push_letters(&mut out, [0, 0, last[11]], 2);
     out
 }
 
-fn push_letters(out: &mut String, mut bits: u32, count: usize) {
+/// Writes three bytes as `count` letters, the lowest bits first.
+fn push_letters(out: &mut String, [high, middle, low]: [u8; 3], count: usize) {
     const LETTERS: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+    let mut bits = u32::from_be_bytes([0, high, middle, low]);
     for _ in 0..count {
         out.push(char::from(LETTERS[(bits & 63) as usize]));
         bits >>= 6;
@@ -211,6 +224,7 @@ mod tests {
                 "secret",
             ),
             ("$5$rounds=1400$anotherlongsalt$5y0oTZRDdf9EeBuPgkf9VoE/WDN/4ZWqUs1zWU1lTn9", "secret"),
+            ("$5$my_salt!$UBD8nR2QReASdaNwFlGkQL5qtKrSfonB8/OGpAtVA6/", "secret"),
             ("$2y$05$kHmH5nY44qC2qv0vIyHPWOgLJKP9LgrDFQhOxYXW8p1LV0XYEjyjK", "secret"),
         ];
         for (stored, password) in right {

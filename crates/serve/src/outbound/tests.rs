@@ -165,7 +165,7 @@ async fn who_is_not_trusted_is_told_apart() {
 async fn a_bundle_may_be_the_certificate_of_the_server_itself() {
     let key = KeyPair::generate().unwrap();
     let own = CertificateParams::new(vec!["hook.default.svc".to_owned()]).unwrap().self_signed(&key).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = stead_tls::provider();
     let tls = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
@@ -189,7 +189,7 @@ async fn a_server_that_demands_a_certificate_says_so() {
     let identity = authority.pki.server(&["localhost"], &[], jiff::Timestamp::now()).unwrap();
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pki.ca_pem().as_bytes()).unwrap()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = stead_tls::provider();
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build().unwrap();
     let tls = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

@@ -18,7 +18,7 @@ pub fn acceptor(names: &[&str], client_ca: Option<&str>) -> (TlsAcceptor, String
     let (issuer, key) = (Issuer::new(authority, authority_key), KeyPair::generate().unwrap());
     let names: Vec<String> = names.iter().map(ToString::to_string).collect();
     let certificate = CertificateParams::new(names).unwrap().signed_by(&key, &issuer).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = stead_tls::provider();
     let verifier = client_ca.map_or_else(WebPkiClientVerifier::no_client_auth, |client_ca| {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(client_ca.as_bytes()).unwrap()).unwrap();

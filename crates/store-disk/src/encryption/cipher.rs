@@ -7,11 +7,11 @@
 //!   changed: it is for those who bring its keys from elsewhere.
 
 use aes::cipher::block_padding::Pkcs7;
-use aes::cipher::{BlockCipher, BlockDecryptMut, BlockEncryptMut, KeyInit, KeyIvInit};
+use aes::cipher::{BlockCipherDecrypt, BlockCipherEncrypt, BlockModeDecrypt, BlockModeEncrypt, KeyInit, KeyIvInit};
 use aes::{Aes128, Aes192, Aes256};
 use anyhow::{Context, Result, bail};
 use crypto_secretbox::XSalsa20Poly1305;
-use crypto_secretbox::aead::Aead;
+use crypto_secretbox::aead::{Aead, KeyInit as _};
 use ring::aead::{AES_128_GCM, AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
 
@@ -122,14 +122,14 @@ fn gcm_open(cipher: &LessSafeKey, key: &[u8], nonce: &[u8], sealed: &[u8]) -> Op
     Some(sealed)
 }
 
-fn cbc_seal<C: BlockEncryptMut + BlockCipher + KeyInit>(secret: &[u8], begin: &[u8], plain: &[u8]) -> Option<Vec<u8>> {
+fn cbc_seal<C: BlockCipherEncrypt + KeyInit>(secret: &[u8], begin: &[u8], plain: &[u8]) -> Option<Vec<u8>> {
     let cipher = cbc::Encryptor::<C>::new_from_slices(secret, begin).ok()?;
-    Some(cipher.encrypt_padded_vec_mut::<Pkcs7>(plain))
+    Some(cipher.encrypt_padded_vec::<Pkcs7>(plain))
 }
 
-fn cbc_open<C: BlockDecryptMut + BlockCipher + KeyInit>(secret: &[u8], begin: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+fn cbc_open<C: BlockCipherDecrypt + KeyInit>(secret: &[u8], begin: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
     let cipher = cbc::Decryptor::<C>::new_from_slices(secret, begin).ok()?;
-    cipher.decrypt_padded_vec_mut::<Pkcs7>(sealed).ok()
+    cipher.decrypt_padded_vec::<Pkcs7>(sealed).ok()
 }
 
 #[cfg(test)]
