@@ -1,6 +1,6 @@
 //! The groups of tests that `cargo test` leaves out, each with what it needs.
 
-use super::needs::Need::{self, Apt, Containers, File, Kubectl, Micromamba, NodeJs, Package};
+use super::needs::Need::{self, Apt, Containers, File, Kubectl, Micromamba, NodeJs, Package, Python};
 
 /// The unit tests that are marked `#[ignore = "needs …"]`.
 pub const UNITS: &str = "units";
@@ -136,7 +136,7 @@ pub const ALL: &[Group] = &[
             program("ncat"),
         ],
     ),
-    group("Python clients and Helm", "clients::python:: clients::helm::", &[Package("python3-venv", "pip3")]),
+    group("Python clients and Helm", "clients::python:: clients::helm::", &[Python, Package("python3-venv", "pip3")]),
     group(
         "CSI and device plugins",
         "clients::csi:: clients::device_plugin::",

@@ -18,6 +18,8 @@ pub enum Need {
     Apt,
     Micromamba,
     NodeJs,
+    /// The version for which the clients are locked.
+    Python,
 }
 
 impl Need {
@@ -35,7 +37,8 @@ impl Need {
             Need::File(path) => (has(path), path),
             Need::Apt => (has("apt-get"), "Debian or Ubuntu"),
             Need::Micromamba => (has("micromamba"), "micromamba"),
-            Need::NodeJs => (has("npm") && number_after("node --version", "v") >= Some(20), "Node.js 20 with npm"),
+            Need::NodeJs => (has("npm") && number_after("node --version", "v") >= Some(26), "Node.js 26 with npm"),
+            Need::Python => (number_after("python3 --version", "Python 3.") >= Some(15), "Python 3.15"),
         };
         (!is_met).then(|| what.to_owned())
     }
