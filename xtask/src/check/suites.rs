@@ -33,7 +33,7 @@ impl PublicCopy {
         let directory = std::env::temp_dir().join(format!("stead-under-test-{}", std::process::id()));
         fs::create_dir(&directory).with_context(|| format!("create {}", directory.display()))?;
         let copy = PublicCopy(directory.join("stead"));
-        fs::copy(binary, &copy.0)?;
+        fs::copy(binary, &copy.0).with_context(|| format!("copy {}", binary.display()))?;
         for path in [&directory, &copy.0] {
             fs::set_permissions(path, fs::Permissions::from_mode(0o755))?;
         }
