@@ -81,7 +81,7 @@ pub struct Successor {
 /// Makes the next CA. It has another name, by which clients find the chain.
 pub fn successor(old_key: &str, old: &str, now: Timestamp) -> Result<Successor> {
     anyhow::ensure!(is_ours(old), "you have provided the CA in pki/, so only you can replace it");
-    let key = KeyPair::generate()?;
+    let key = crate::new_key()?;
     let unit = format!("{:016x}", stead_io::random::number()?);
     let mut bridge = parameters(Some(&unit), now)?;
     bridge.use_authority_key_identifier_extension = true;
@@ -131,7 +131,7 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("stead-authority-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         let path = dir.join("ca.crt");
-        let key = KeyPair::generate().unwrap();
+        let key = crate::new_key().unwrap();
         let at = |text: &str| certificates(&path, &key, text.parse().unwrap()).unwrap();
         let first = at("2026-01-01T00:00:00Z");
         assert_eq!(at("2031-01-01T00:00:00Z"), first);
@@ -152,7 +152,7 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("stead-foreign-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         let path = dir.join("ca.crt");
-        let key = KeyPair::generate().unwrap();
+        let key = crate::new_key().unwrap();
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "The company");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

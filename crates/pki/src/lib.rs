@@ -185,7 +185,7 @@ impl Pki {
     }
 
     fn issue(&self, params: CertificateParams) -> Result<Identity> {
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let certificate = params.signed_by(&key, &self.signing.load().ca)?.pem();
         Ok(Identity { certificate, key: key.serialize_pem() })
     }
@@ -232,9 +232,14 @@ fn leaf_params(usage: ExtendedKeyUsagePurpose, now: Timestamp) -> CertificatePar
     params
 }
 
+/// A key on P-256, the curve with which the authority and the issuer of tokens sign.
+pub fn new_key() -> Result<KeyPair> {
+    Ok(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?)
+}
+
 fn key_file(path: &PathBuf) -> Result<KeyPair> {
     if !path.exists() {
-        write_private(path, KeyPair::generate()?.serialize_pem().as_bytes())?;
+        write_private(path, new_key()?.serialize_pem().as_bytes())?;
     }
     let pem = fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
     KeyPair::from_pem(&pem).with_context(|| format!("understand {}", path.display()))

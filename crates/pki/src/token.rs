@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn a_token_is_ours_and_whole() {
-        let key = rcgen::KeyPair::generate().unwrap().serialize_der();
+        let key = crate::new_key().unwrap().serialize_der();
         let signer = Signer::new(&key, Issuer::of_domain("shop")).unwrap();
         let token = |issuer: &str| signer.sign(&json!({"iss": issuer, "exp": 100, "nbf": 10, "sub": "x"})).unwrap();
         let earlier = token("https://kubernetes.default.svc.cluster.local");
@@ -128,7 +128,7 @@ mod tests {
             signer.credential(&of_secret),
             Some(Credential::Legacy { claims: legacy, token: of_secret.clone() })
         );
-        let other = Signer::new(&rcgen::KeyPair::generate().unwrap().serialize_der(), Issuer::default()).unwrap();
+        let other = Signer::new(&crate::new_key().unwrap().serialize_der(), Issuer::default()).unwrap();
         assert!(other.verify(&token).is_none());
         for rubbish in ["", "a", "a.b", "a.b.c", "..", &token[1..], &token[..token.len() - 2]] {
             assert!(signer.verify(rubbish).is_none(), "{rubbish}");

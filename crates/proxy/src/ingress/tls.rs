@@ -28,7 +28,7 @@ impl Certificates {
     /// # Errors
     /// When the system gives no random numbers for a key.
     pub fn new() -> Result<Certificates> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut params = CertificateParams::new(vec!["ingress.local".to_owned()])?;
         params.distinguished_name.push(DnType::CommonName, "Kubernetes Ingress Controller Fake Certificate");
         let certificate = params.self_signed(&key)?;

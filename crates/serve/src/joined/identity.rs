@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+use rcgen::{CertificateParams, DistinguishedName, DnType};
 use stead_api::Verb;
 use stead_api::request::PatchType;
 use stead_io::tls_client::Trust;
@@ -32,7 +32,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(600);
 
 /// A new key with its certificate.
 pub async fn request(link: &Link) -> Result<String> {
-    let (key, mut params) = (KeyPair::generate()?, CertificateParams::default());
+    let (key, mut params) = (stead_pki::new_key()?, CertificateParams::default());
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, "system:nodes");
     params.distinguished_name.push(DnType::CommonName, format!("system:node:{}", link.name));
