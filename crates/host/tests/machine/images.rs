@@ -474,7 +474,7 @@ struct Issuer {
 
 impl Issuer {
     fn new(root: &Path) -> Issuer {
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = rcgen::CertificateParams::new(vec!["issuer".into()]).unwrap().self_signed(&key).unwrap();
         std::fs::write(root, certificate.pem()).unwrap();
         let random = ring::rand::SystemRandom::new();
