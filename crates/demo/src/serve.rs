@@ -113,7 +113,7 @@ async fn handle(
     let (code, text) = reply.answer;
     let mut response = Response::new(Full::new(Bytes::from(text)));
     *response.status_mut() = code;
-    if let Some(cookie) = reply.cookie.and_then(|cookie| HeaderValue::try_from(cookie).ok()) {
+    if let Some(cookie) = reply.cookie.and_then(|cookie| HeaderValue::try_from(cookie.into_bytes()).ok()) {
         response.headers_mut().insert(SET_COOKIE, cookie);
     }
     Ok(response)

@@ -82,7 +82,7 @@ pub fn name_user(headers: &mut HeaderMap, user: &User) {
         headers.remove(name);
     }
     let mut add = |name: HeaderName, value: &str| {
-        if let Ok(value) = HeaderValue::from_str(value) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             headers.append(name, value);
         }
     };
@@ -132,6 +132,14 @@ mod tests {
         assert!(proxy.renew(at("2035-01-01T00:00:00Z")).unwrap());
         assert_ne!(proxy.identity(), second);
         std::fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[test]
+    fn names_beyond_ascii_are_passed_on() {
+        let mut headers = HeaderMap::new();
+        name_user(&mut headers, &User { name: "jürgen".into(), groups: vec!["büro".into()], ..User::default() });
+        assert_eq!(headers["x-remote-user"].as_bytes(), "jürgen".as_bytes());
+        assert_eq!(headers["x-remote-group"].as_bytes(), "büro".as_bytes());
     }
 
     #[test]

@@ -94,7 +94,7 @@ fn plain(status: StatusCode, headers: &[(HeaderName, &str)]) -> Response<Out> {
 fn add(all: &mut HeaderMap, headers: &[(HeaderName, &str)]) {
     for (name, value) in headers {
         // Names and digests, which were checked, are plain text.
-        if let Ok(value) = HeaderValue::from_str(value) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             all.insert(name, value);
         }
     }

@@ -121,7 +121,7 @@ pub fn take_protocol_token(headers: &mut HeaderMap) -> Result<(), Status> {
         _ => None,
     };
     let header = token.and_then(|token| HeaderValue::from_bytes(&[b"Bearer ", token.as_slice()].concat()).ok());
-    let (Some(header), Ok(others)) = (header, HeaderValue::from_str(&others.join(", "))) else {
+    let (Some(header), Ok(others)) = (header, HeaderValue::from_bytes(others.join(", ").as_bytes())) else {
         return Err(Status::unauthorized());
     };
     if others.is_empty() {
@@ -146,7 +146,7 @@ mod tests {
     fn taken(protocols: &[&str]) -> Result<(Option<String>, Option<String>), u16> {
         let mut headers = HeaderMap::new();
         for line in protocols {
-            headers.append(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_str(line).unwrap());
+            headers.append(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_bytes(line.as_bytes()).unwrap());
         }
         take_protocol_token(&mut headers).map_err(|status| status.code)?;
         let text = |name| headers.get(name).map(|value: &HeaderValue| value.to_str().unwrap().to_owned());

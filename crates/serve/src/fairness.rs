@@ -140,7 +140,7 @@ impl Fairness {
 
 impl Current {
     fn of(classifier: Classifier, levels: Vec<Arc<Level>>, old: Option<&Current>) -> Current {
-        let uid = |text: &str| (!text.is_empty()).then(|| HeaderValue::from_str(text).ok()).flatten();
+        let uid = |text: &str| (!text.is_empty()).then(|| HeaderValue::from_bytes(text.as_bytes()).ok()).flatten();
         let tags = classifier.schemas.iter().map(|schema| {
             let level = &classifier.levels[schema.level];
             // Counters are kept as long as the schema refers to the same level.

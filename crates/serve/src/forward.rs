@@ -127,7 +127,7 @@ fn passed_on(mut headers: HeaderMap) -> HeaderMap {
 pub(crate) fn add_forwarded_for(headers: &mut HeaderMap, client: &str) {
     let before: Vec<&str> =
         headers.get_all(FORWARDED_FOR).iter().filter_map(|value| value.to_str().ok()).chain([client]).collect();
-    if let Ok(value) = HeaderValue::from_str(&before.join(", ")) {
+    if let Ok(value) = HeaderValue::from_bytes(before.join(", ").as_bytes()) {
         headers.insert(FORWARDED_FOR, value);
     }
 }
@@ -158,7 +158,7 @@ mod tests {
     fn headers(lines: &[(&str, &str)]) -> HeaderMap {
         let pairs = lines.iter().map(|(name, value)| {
             let name: HeaderName = name.parse().unwrap();
-            (name, HeaderValue::from_str(value).unwrap())
+            (name, HeaderValue::from_bytes(value.as_bytes()).unwrap())
         });
         pairs.collect()
     }

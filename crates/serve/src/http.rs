@@ -445,7 +445,7 @@ async fn respond(
             if body.etag.is_some() && matches!(parts.uri.path(), "/api" | "/apis") {
                 response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("public"));
             }
-            if let Some(tag) = body.etag.and_then(|tag| HeaderValue::from_str(&tag).ok()) {
+            if let Some(tag) = body.etag.and_then(|tag| HeaderValue::from_bytes(tag.as_bytes()).ok()) {
                 response.headers_mut().insert(ETAG, tag);
                 response.headers_mut().append(VARY, HeaderValue::from_static("Accept"));
             }
@@ -492,7 +492,7 @@ fn in_gzip(pieces: impl Iterator<Item = Bytes> + Send + 'static) -> Response<Out
 }
 
 fn media_type(text: &str) -> HeaderValue {
-    HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static("application/octet-stream"))
+    HeaderValue::from_bytes(text.as_bytes()).unwrap_or(HeaderValue::from_static("application/octet-stream"))
 }
 
 /// Whether an If-None-Match header contains the ETag.

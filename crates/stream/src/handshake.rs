@@ -256,7 +256,7 @@ fn accept_value(key: &[u8]) -> HeaderValue {
     hash.update(key);
     hash.update(WEBSOCKET_GUID.as_bytes());
     let text = STANDARD.encode(hash.digest().bytes());
-    HeaderValue::from_str(&text).expect("base64 is a valid header value")
+    HeaderValue::from_bytes(text.as_bytes()).expect("base64 is a valid header value")
 }
 
 /// The comma-separated values of all headers with this name. Headers that are not text are ignored.
@@ -284,7 +284,10 @@ mod tests {
         let mut headers = HeaderMap::new();
         for line in request.lines() {
             let (name, value) = line.trim().split_once(": ").expect("test header");
-            headers.append(HeaderName::from_bytes(name.as_bytes()).unwrap(), HeaderValue::from_str(value).unwrap());
+            headers.append(
+                HeaderName::from_bytes(name.as_bytes()).unwrap(),
+                HeaderValue::from_bytes(value.as_bytes()).unwrap(),
+            );
         }
         let line = |(n, v): (&HeaderName, &HeaderValue)| format!("\n{n}: {}", v.to_str().unwrap());
         let text = match remote_command(&headers) {

@@ -55,7 +55,7 @@ impl Ask {
             .new_agent();
         let mut request = Request::builder().method(self.method.clone()).uri(&self.url);
         for (name, value) in &self.headers {
-            request = request.header(name, value);
+            request = request.header(name, value.as_bytes());
         }
         match &self.body {
             Some(body) => agent.run(request.body(&body[..])?),

@@ -43,7 +43,7 @@ pub fn headers(cors: &Cors, parts: &Parts) -> HeaderMap {
         texts.push((ACCESS_CONTROL_MAX_AGE, cors.max_age.unwrap_or(MAX_AGE).to_string()));
     }
     for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
-        headers.extend(HeaderValue::from_str(&text).ok().map(|value| (name, value)));
+        headers.extend(HeaderValue::from_bytes(text.as_bytes()).ok().map(|value| (name, value)));
     }
     headers
 }

@@ -13,8 +13,9 @@ pub fn remove_imitations(change: &HeaderChange, headers: &mut HeaderMap) {
 }
 
 pub fn change(change: &HeaderChange, headers: &mut HeaderMap) {
-    let read =
-        |header: &Header| Some((HeaderName::try_from(&*header.name).ok()?, HeaderValue::from_str(&header.value).ok()?));
+    let read = |header: &Header| {
+        Some((HeaderName::try_from(&*header.name).ok()?, HeaderValue::from_bytes(header.value.as_bytes()).ok()?))
+    };
     for (name, value) in change.set.iter().filter_map(read) {
         headers.insert(name, value);
     }
@@ -22,7 +23,7 @@ pub fn change(change: &HeaderChange, headers: &mut HeaderMap) {
         // One line with a comma is what programs read that look at one alone.
         let joined =
             headers.get(&name).and_then(|old| Some(format!("{},{}", old.to_str().ok()?, value.to_str().ok()?)));
-        headers.insert(name, joined.and_then(|text| HeaderValue::from_str(&text).ok()).unwrap_or(value));
+        headers.insert(name, joined.and_then(|text| HeaderValue::from_bytes(text.as_bytes()).ok()).unwrap_or(value));
     }
     for name in &change.remove {
         headers.remove(name);

@@ -70,7 +70,7 @@ pub async fn admit(
     if options.basic_auth.is_on {
         asked.user = Some(user(worker, settings, asked).await.map_err(|challenge| {
             let mut refusal = early(StatusCode::UNAUTHORIZED);
-            replace(refusal.headers_mut(), &[(WWW_AUTHENTICATE, challenge.parse().ok())]);
+            replace(refusal.headers_mut(), &[(WWW_AUTHENTICATE, challenge.as_bytes().try_into().ok())]);
             refusal
         })?);
         // The pod is not told the password.
@@ -212,7 +212,7 @@ async fn ask(
         .into_iter()
         .filter(|_| options.method.is_some());
     for (name, value) in always.into_iter().chain(with_method) {
-        replace(&mut headers, &[(HeaderName::from_static(name), Some(value.parse().ok()?))]);
+        replace(&mut headers, &[(HeaderName::from_static(name), Some(value.as_bytes().try_into().ok()?))]);
     }
     headers.insert("x-real-ip", origin.text.clone());
     headers.insert("x-forwarded-for", origin.chain.as_ref().unwrap_or(&origin.text).clone());

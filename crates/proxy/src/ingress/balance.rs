@@ -103,7 +103,8 @@ fn pod(worker: &Worker, route: &Route, backend: &Backend, asked: &ClientRequest,
         cookie = choice.ticket.and_then(|ticket| {
             let seen = (asked.peer.is_https, asked.header("user-agent").unwrap_or_default());
             set_cookie(affinity, ticket, route.cookie_path(), affinity.expires.map(in_seconds).as_deref(), seen)
-                .parse()
+                .into_bytes()
+                .try_into()
                 .ok()
         });
         choice.endpoint

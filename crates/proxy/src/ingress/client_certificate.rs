@@ -161,7 +161,7 @@ pub fn refuse(worker: &Worker, settings: &Settings, asked: &mut ClientRequest) -
 
 /// Sets a header; an empty value removes what the client has sent under this name.
 fn set(headers: &mut HeaderMap, name: HeaderName, value: &str) {
-    match HeaderValue::from_str(value).ok().filter(|value| !value.is_empty()) {
+    match HeaderValue::from_bytes(value.as_bytes()).ok().filter(|value| !value.is_empty()) {
         Some(value) => drop(headers.insert(name, value)),
         None => drop(headers.remove(name)),
     }

@@ -27,7 +27,7 @@ pub fn allow(cors: &Cors, origin: Option<&HeaderValue>, headers: &mut HeaderMap)
         (ACCESS_CONTROL_MAX_AGE, &cors.max_age.to_string()),
     ];
     for (name, text) in texts {
-        if let Ok(value) = HeaderValue::from_str(text)
+        if let Ok(value) = HeaderValue::from_bytes(text.as_bytes())
             .map_err(drop)
             .and_then(|value| if text.is_empty() { Err(()) } else { Ok(value) })
         {

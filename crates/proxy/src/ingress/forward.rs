@@ -124,7 +124,7 @@ pub fn head(config: &Config, options: &Options, asked: &ClientRequest, wanted: O
     if let Some(protocol) = wanted {
         headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
         headers.insert(UPGRADE, protocol.clone());
-    } else if let Some(Ok(value)) = options.connection_header.as_deref().map(str::parse) {
+    } else if let Some(Ok(value)) = options.connection_header.as_deref().map(|text| text.as_bytes().try_into()) {
         headers.insert(CONNECTION, value);
     }
     let mut request = Request::new(());

@@ -138,7 +138,7 @@ pub fn told(config: &Config, options: &Options, asked: &ClientRequest) -> Header
         headers.insert(REQUEST_ID, id);
     }
     if config.headers.tells_uri
-        && let Ok(uri) = asked.uri().parse()
+        && let Ok(uri) = asked.uri().as_bytes().try_into()
     {
         headers.insert("x-original-uri", uri);
     }

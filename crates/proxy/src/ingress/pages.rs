@@ -34,7 +34,7 @@ pub fn page(status: StatusCode) -> Response<Answer> {
 
 pub fn moved(code: u16, to: &str) -> Response<Answer> {
     let mut response = page(StatusCode::from_u16(code).unwrap_or(StatusCode::FOUND));
-    match HeaderValue::from_str(to) {
+    match HeaderValue::from_bytes(to.as_bytes()) {
         Ok(to) => drop(response.headers_mut().insert(LOCATION, to)),
         Err(_) => return page(StatusCode::BAD_REQUEST),
     }

@@ -151,7 +151,7 @@ pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 fn authority(parts: &Parts) -> Option<HeaderValue> {
     let mut named = parts.headers.get_all(HOST).iter();
     let found = match (parts.uri.authority(), named.next()) {
-        (Some(authority), _) => HeaderValue::from_str(authority.as_str()).ok()?,
+        (Some(authority), _) => HeaderValue::from_bytes(authority.as_str().as_bytes()).ok()?,
         (None, Some(first)) => first.clone(),
         (None, None) => return (parts.version == Version::HTTP_10).then_some(HeaderValue::from_static("")),
     };

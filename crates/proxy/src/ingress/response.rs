@@ -57,7 +57,7 @@ pub fn set_headers(
     }
     replace(headers, &script.headers(HeaderAction::SetResponse, asked));
     for (name, value) in asked.route.iter().flat_map(|route| &route.settings.headers) {
-        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), value.parse()) {
+        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), value.as_bytes().try_into()) {
             headers.insert(name, value);
         }
     }
@@ -90,7 +90,7 @@ fn rewrite_addresses(options: &Options, asked: &mut ClientRequest, headers: &mut
             "set-cookie" => cookie(options, text, asked),
             _ => None,
         };
-        if let Some(Ok(new)) = new.map(HeaderValue::try_from) {
+        if let Some(Ok(new)) = new.map(|new| HeaderValue::try_from(new.into_bytes())) {
             *value = new;
         }
     }

@@ -110,7 +110,7 @@ impl<'t> Script<'t> {
             _ => {
                 let mut response = empty(status).map(|_| Answer::text(text));
                 let default_type = config.headers.default_type.as_deref().unwrap_or("text/html");
-                headers::replace(response.headers_mut(), &[(CONTENT_TYPE, default_type.parse().ok())]);
+                headers::replace(response.headers_mut(), &[(CONTENT_TYPE, default_type.as_bytes().try_into().ok())]);
                 headers::replace(response.headers_mut(), &self.headers(HeaderAction::SetReturned, asked));
                 response
             }

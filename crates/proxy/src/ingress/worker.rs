@@ -96,7 +96,7 @@ impl Peer {
     /// A client that has come to this port.
     pub fn new(address: SocketAddr, port: HeaderValue) -> Option<Peer> {
         let address = SocketAddr::new(address.ip().to_canonical(), address.port());
-        let text = HeaderValue::from_str(&address.ip().to_string()).ok()?;
+        let text = HeaderValue::from_bytes(address.ip().to_string().as_bytes()).ok()?;
         Some(Peer {
             address,
             text,

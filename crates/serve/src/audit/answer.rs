@@ -16,7 +16,7 @@ impl RequestAudit {
         }
         let code = response.status().as_u16();
         let (mut head, body) = response.into_parts();
-        if let Ok(id) = HeaderValue::from_str(&self.id) {
+        if let Ok(id) = HeaderValue::from_bytes(self.id.as_bytes()) {
             head.headers.insert(AUDIT_ID, id);
         }
         if self.event["responseStatus"].is_null() {

@@ -79,10 +79,10 @@ async fn pass(
     (mut parts, body): (Parts, Incoming),
 ) -> Result<Response<Out>, Status> {
     let host = host_of(&parts);
-    if let Ok(uri) = HeaderValue::from_str(parts.uri.path()) {
+    if let Ok(uri) = HeaderValue::from_bytes(parts.uri.path().as_bytes()) {
         parts.headers.insert(FORWARDED_URI, uri);
     }
-    if let Ok(host) = HeaderValue::from_str(&host) {
+    if let Ok(host) = HeaderValue::from_bytes(host.as_bytes()) {
         parts.headers.insert(HOST, host);
     }
     // HTML pages are rewritten, so they must not be compressed.
@@ -112,7 +112,7 @@ fn host_of(parts: &Parts) -> String {
 fn moved(to: &str) -> Response<Out> {
     let mut response = Response::new(Out::pieces(Vec::new()));
     *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
-    if let Ok(to) = HeaderValue::from_str(to) {
+    if let Ok(to) = HeaderValue::from_bytes(to.as_bytes()) {
         response.headers_mut().insert(LOCATION, to);
     }
     response
@@ -120,7 +120,7 @@ fn moved(to: &str) -> Response<Out> {
 
 fn rewritten(mut answer: Response<Out>, links: Links) -> Response<Out> {
     if let Some(to) = answer.headers().get(LOCATION).and_then(|to| to.to_str().ok()) {
-        if let Ok(to) = HeaderValue::from_str(&links.rewrite(to)) {
+        if let Ok(to) = HeaderValue::from_bytes(links.rewrite(to).as_bytes()) {
             answer.headers_mut().insert(LOCATION, to);
         }
         return answer;

@@ -67,7 +67,7 @@ pub async fn serve(
     name_user(&mut parts.headers, if is_document { &aggregator } else { &request.user });
     // The URL contains the host.
     parts.headers.remove(HOST);
-    if let Ok(uri) = HeaderValue::from_str(parts.uri.path()) {
+    if let Ok(uri) = HeaderValue::from_bytes(parts.uri.path().as_bytes()) {
         parts.headers.insert(FORWARDED_URI, uri);
     }
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
