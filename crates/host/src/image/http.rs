@@ -220,7 +220,7 @@ impl Client {
         let scheme = uri.scheme_str().unwrap_or("https");
         let proxy = self.proxies.for_server(scheme, uri.host().unwrap_or_default(), uri.port_u16());
         let agent = self.agent(proxy)?;
-        let headers = headers.iter();
+        let headers = headers.iter().map(|(name, value)| (name, value.as_bytes()));
         match method {
             Method::Get => headers.fold(agent.get(url), |request, (name, value)| request.header(*name, value)).call(),
             Method::Head => headers.fold(agent.head(url), |request, (name, value)| request.header(*name, value)).call(),
@@ -282,7 +282,15 @@ fn parse_proxy(url: &str) -> Result<Proxy, ureq::Error> {
     if !matches!(proxy.protocol(), ProxyProtocol::Http | ProxyProtocol::Https) {
         return Err(io::Error::other("SOCKS proxies are not supported; name an http:// or https:// proxy").into());
     }
-    Ok(proxy)
+    // Also for plain HTTP, because a proxy may allow nothing but `CONNECT`.
+    let mut tunnel = Proxy::builder(proxy.protocol()).host(proxy.host()).port(proxy.port()).force_tunnel(true);
+    if let Some(username) = proxy.username() {
+        tunnel = tunnel.username(username);
+    }
+    if let Some(password) = proxy.password() {
+        tunnel = tunnel.password(password);
+    }
+    tunnel.build()
 }
 
 /// Statuses for which a later attempt may succeed.
@@ -366,6 +374,14 @@ mod tests {
         for other in ["http://r.test", "https://r.test:5000", "https://cdn.r.test", "https://r.test@cdn.test"] {
             assert!(!shares("https://r.test", other), "{other}");
         }
+    }
+
+    #[test]
+    fn each_request_goes_through_a_tunnel_with_the_proxys_login() {
+        let proxy = parse_proxy("http://me:p%40ss@[::1]:3128/").unwrap();
+        assert!(proxy.force_tunnel());
+        assert_eq!((proxy.username(), proxy.password()), (Some("me"), Some("p@ss")));
+        assert_eq!((proxy.host(), proxy.port()), ("[::1]", 3128));
     }
 
     #[test]
