@@ -164,6 +164,10 @@ fn files(packages: &[String]) -> Vec<String> {
         .filter(|file| file.symlink_metadata().is_ok())
         .map(|file| file.display().to_string().trim_start_matches('/').to_owned())
         .collect();
+    // ldconfig points a package's link at the newest library beside it, which may belong to no package.
+    let libraries = files.iter().filter(|file| file.contains(".so."));
+    let targets: Vec<PathBuf> = libraries.filter_map(|file| Path::new("/").join(file).canonicalize().ok()).collect();
+    files.extend(targets.iter().map(|file| file.display().to_string().trim_start_matches('/').to_owned()));
     // The folders that were merged into /usr, and what is chosen among alternatives or made at installation.
     files.extend(
         ["bin", "sbin", "lib", "lib64", "etc/alternatives/awk", "etc/ld.so.cache", "etc/nsswitch.conf"]

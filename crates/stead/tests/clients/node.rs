@@ -17,7 +17,7 @@ fn the_javascript_client_notices_no_difference() {
     fs::copy(install::sources("node").join(program), cluster.dir.join(program))
         .expect("the scratch directory is writable");
     std::os::unix::fs::symlink(place.join("node_modules"), cluster.dir.join("node_modules")).expect("a link is made");
-    let told = cluster.sh(&format!("node {program}"));
+    let told = cluster.sh(&format!("node --test-reporter=tap {program}"));
     assert!(told.code == 0 && told.out.contains("\n# fail 0\n") && !told.out.contains("\n# pass 0\n"), "{told}");
 }
 
