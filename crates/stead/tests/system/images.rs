@@ -208,6 +208,8 @@ impl Layer {
         for library in text.split_whitespace().filter(|word| word.starts_with('/')) {
             self.file(library, &fs::read(library).unwrap_or_else(|error| panic!("{library}: {error}")), 0o755);
         }
+        // Without it, the loader misses libraries outside of the usual directories, such as those of a newer compiler.
+        self.file("/etc/ld.so.cache", &fs::read("/etc/ld.so.cache").unwrap_or_default(), 0o644);
     }
 
     /// The files below a directory.
