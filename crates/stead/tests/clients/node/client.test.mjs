@@ -224,6 +224,8 @@ test('logs', async () => {
     });
     assert.ok(text.startsWith('line 0\nline 1\n'));
     const followed = collect();
+    // The client reports its own abort as an error of a stream that it does not return.
+    followed.stream.on('pipe', (source) => source.on('error', (error) => assert.equal(error.name, 'AbortError')));
     const end = await new k8s.Log(config).log(namespace, 'p', 'says', followed.stream, { follow: true, tailLines: 1 });
     await eventually('lines are followed', () => followed.text().split('\n').length > 3);
     end.abort();
