@@ -186,7 +186,7 @@ fn serve_udp(live: &LiveZone, socket: &Arc<UdpSocket>, forward: &mpsc::Sender<Fo
     let mut out = Vec::with_capacity(DATAGRAM_BYTES_MAX);
     while !stop.load(Ordering::Relaxed) {
         // Either an ICMP error for an earlier answer, or the server stops.
-        let Ok((len, from)) = socket.recv_from(&mut query) else { continue };
+        let Some((len, from)) = receive(socket, &mut query) else { continue };
         let outcome = match live.answer(&query[..len], Transport::Udp, &mut out) {
             Outcome::Answered => {
                 drop(socket.send_to(&out, from));
@@ -201,6 +201,12 @@ fn serve_udp(live: &LiveZone, socket: &Arc<UdpSocket>, forward: &mpsc::Sender<Fo
             drop(socket.send_to(&out, from));
         }
     }
+}
+
+/// A socket that is shut down names no sender, for which `UdpSocket::recv_from` may panic.
+fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
+    let (len, _, sender) = rustix::net::recvfrom(socket, buffer, rustix::net::RecvFlags::empty()).ok()?;
+    Some((len, sender?.try_into().ok()?))
 }
 
 /// Handles connections and forwarded queries, until all senders are dropped.

@@ -311,3 +311,13 @@ fn truncated_and_malformed_messages_do_no_harm() {
         assert_eq!(machine.ask(transport, "ns.dns.cluster.local"), found(&["127.0.0.1"]));
     }
 }
+
+#[test]
+fn a_socket_that_is_shut_down_has_no_query() {
+    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let address = socket.local_addr().unwrap();
+    socket.send_to(b"query", address).unwrap();
+    assert_eq!(receive(&socket, &mut [0; 8]), Some((5, address)));
+    let _ = rustix::net::shutdown(&socket, rustix::net::Shutdown::Both);
+    assert_eq!(receive(&socket, &mut [0; 8]), None);
+}
