@@ -12,7 +12,7 @@ pub mod exec;
 mod exit;
 mod mount_target;
 mod rlimits;
-mod seccomp;
+pub(crate) mod seccomp;
 mod shared_memory;
 mod signal;
 pub mod spec;

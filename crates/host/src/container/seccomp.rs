@@ -136,9 +136,8 @@ fn refuse_if(call: &str, mask: u64, value: u64) -> Value {
 
 /// Makes libcontainer read a profile as runc does.
 pub fn for_libcontainer(mut profile: Value) -> Value {
-    remove_unused_errno(&mut profile, "defaultAction", "defaultErrnoRet");
+    remove_unused_errnos(&mut profile);
     for rule in profile.get_mut("syscalls").and_then(Value::as_array_mut).into_iter().flatten() {
-        remove_unused_errno(rule, "action", "errnoRet");
         for condition in rule.get_mut("args").and_then(Value::as_array_mut).into_iter().flatten() {
             // Profiles have the mask in `value`. libcontainer takes it from `valueTwo`.
             if condition["op"] == "SCMP_CMP_MASKED_EQ" {
@@ -153,6 +152,13 @@ pub fn for_libcontainer(mut profile: Value) -> Value {
 
 /// libcontainer refuses an error number beside an action that returns none. A profile has one there after its owner
 /// has changed the action to `SCMP_ACT_LOG`, to see what it would refuse.
+pub fn remove_unused_errnos(profile: &mut Value) {
+    remove_unused_errno(profile, "defaultAction", "defaultErrnoRet");
+    for rule in profile.get_mut("syscalls").and_then(Value::as_array_mut).into_iter().flatten() {
+        remove_unused_errno(rule, "action", "errnoRet");
+    }
+}
+
 fn remove_unused_errno(rule: &mut Value, action_key: &str, errno_key: &str) {
     let is_used = matches!(rule[action_key].as_str(), Some("SCMP_ACT_ERRNO" | "SCMP_ACT_TRACE"));
     if !is_used && let Some(fields) = rule.as_object_mut() {

@@ -403,7 +403,8 @@ pub fn oci(spec: &ContainerSpec, context: &Context, seccomp_profile: Option<Valu
         "mounts": mounts(spec, context),
         "linux": {
             "namespaces": namespaces(spec, context),
-            "cgroupsPath": context.cgroup,
+            // Only without these two does libcontainer leave a process in a cgroup that it cannot write to.
+            "cgroupsPath": (!context.limits.are_cgroups_imitated).then_some(context.cgroup),
             "resources": (!context.limits.are_cgroups_imitated).then(|| resources(spec, context)),
             "rootfsPropagation": "private",
         },

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use stead_node::action::ContainerRef;
 
+use crate::container::seccomp;
 use crate::record::{self, ContainerRecord, ExitRecord, RunningRecord, SandboxRecord, ShimSpec};
 use crate::{Host, mount};
 
@@ -105,7 +106,28 @@ impl Host {
             record.shim = own;
             record::write_durably(&path, &record)?;
         }
+        self.upgrade_config(key);
         self.recover_bundle(key, &record.id)
+    }
+
+    /// Each exec has libcontainer check the container's `config.json` again. This removes what earlier releases wrote
+    /// there and today's libcontainer refuses, so that the probes of running containers go on.
+    fn upgrade_config(&self, key: &ContainerRef) {
+        let path = self.paths.container(key).join("config.json");
+        let Some(written) = record::read::<Value>(&path).unwrap_or_default() else { return };
+        let mut config = written.clone();
+        if let Some(profile) = config.pointer_mut("/linux/seccomp") {
+            seccomp::remove_unused_errnos(profile);
+        }
+        if self.cgroups.are_imitated
+            && let Some(cgroup) = config.pointer_mut("/linux/cgroupsPath")
+        {
+            *cgroup = Value::Null;
+        }
+        if config != written {
+            // The node has to start on a full disk, too. An exec then reports the refusal.
+            let _ = record::write(&path, &config);
+        }
     }
 
     /// The same paths and cgroup, but below the directories and the cgroup of this cluster.

@@ -104,9 +104,14 @@ fn data_outlasts_all(owner: &Cluster, url: &str) {
     owner.stead("pause -A").ok();
     owner.sh(&format!("curl -sm 1 {url}")).fails();
     owner.sh(&format!("kill -9 {}", owner.pid())).ok();
+    // As earlier releases wrote it.
+    let configs = "$(find data -path '*/containers/*/config.json' -not -path '*/rootfs/*' 2> /dev/null)";
+    owner.sh(&format!(r#"sed -i 's,"cgroupsPath":null,"cgroupsPath":"/earlier",' {configs}"#)).ok();
+    owner.sh(&format!("grep -q /earlier {configs}")).ok();
     assert_eq!(owner.start("").err, "");
     owner.stead("unpause -A").says("Unpaused 1");
     has_row();
+    owner.kubectl("exec db-0 -- cat /data/row").says("first");
     assert_eq!(owner.value("pod db-0", "{..restartCount}"), "0");
 
     owner.stead("backup --volumes saved.tar").ok();
