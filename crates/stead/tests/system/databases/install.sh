@@ -60,7 +60,8 @@ END
   cassandra)
     jars opt/cassandra/lib org.apache.cassandra:cassandra-all:5.0.9
     python3 -m venv venv
-    venv/bin/pip install --quiet --target opt/cassandra/pylib cqlsh==6.2.2
+    # For Debian's Python, which the image has.
+    venv/bin/pip --python /usr/bin/python3 install --quiet --target opt/cassandra/pylib cqlsh==6.2.2
     rm -rf venv
     program usr/local/bin/cqlsh 'PYTHONPATH=/opt/cassandra/pylib exec python3 /opt/cassandra/pylib/bin/cqlsh'
     echo '<configuration><appender name="out" class="ch.qos.logback.core.ConsoleAppender"><encoder><pattern>%date %level %msg%n</pattern>
