@@ -217,7 +217,10 @@ impl<'a> InPlace<'a> {
         let prepare = || {
             self.mark()?;
             let stopped = self.stop_pods()?;
-            self.keep_files(&snapshots, &stopped)?;
+            let kept = self.keep_files(&snapshots, &stopped);
+            // A deleted claim gets no snapshot, and that is no reason to give up the undo of the others.
+            self.require_same_claims()?;
+            kept?;
             require_plan()?;
             self.require_unchanged()
         };
@@ -261,8 +264,7 @@ impl<'a> InPlace<'a> {
         self.claims.iter().try_for_each(|(receiver, _)| receiver.require_unchanged(self.client))
     }
 
-    /// Lets the pods start, unless a claim has lost its new data again: a set replaces a deleted claim by an empty one.
-    pub fn release(&self, _reserved: Reserved) -> Result<()> {
+    fn require_same_claims(&self) -> Result<()> {
         for (receiver, _) in &self.claims {
             ensure!(
                 receiver.has_same_claim(self.client)?,
@@ -270,6 +272,12 @@ impl<'a> InPlace<'a> {
                 name_of(&receiver.claim)
             );
         }
+        Ok(())
+    }
+
+    /// Lets the pods start, unless a claim has lost its new data again: a set replaces a deleted claim by an empty one.
+    pub fn release(&self, _reserved: Reserved) -> Result<()> {
+        self.require_same_claims()?;
         match self.unmark()? {
             Some(receiver) => bail!(receiver.overtaken()),
             None => Ok(()),
