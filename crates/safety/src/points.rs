@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use stead_api::Object;
+use stead_control::facts::backup::EXPIRED;
 use stead_control::facts::volume::volume_name;
 use stead_control::names::{CLAIM, REPOSITORY, SET_BACKUP, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME};
 use stead_kinds::persistentvolume::directory::LAST_BACKUP;
@@ -23,7 +24,8 @@ pub fn in_namespace(
     sightings: &Sightings,
     now: Timestamp,
 ) -> Vec<Point> {
-    let backups = objects.list(SET_BACKUP, namespace).filter(|one| !one.meta.is_deleting());
+    let stays = |backup: &Object| !backup.meta.is_deleting() && backup.meta.annotation(EXPIRED).is_none();
+    let backups = objects.list(SET_BACKUP, namespace).filter(|backup| stays(backup));
     let mut points: Vec<Point> = backups.filter_map(|backup| of_set(backup, places)).collect();
     for owner in objects.list(SET_BACKUP, namespace) {
         let drill = BackupStatus::of(owner).drill;

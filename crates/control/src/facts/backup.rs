@@ -17,6 +17,9 @@ pub const MANAGED_BY: &str = "snapshot.storage.kubernetes.io/managed-by";
 /// On a backup: the name of its schedule.
 pub const SCHEDULE: &str = "stead.local/schedule";
 
+/// On a backup that its schedule no longer keeps. Its repository can lose it at any moment.
+pub const EXPIRED: &str = "stead.local/expired";
+
 /// The schedule that has made a backup, if any.
 pub fn schedule_of(backup: &Object) -> Vec<Key> {
     backup.meta.annotation(SCHEDULE).map(|name| Key::new(SET_BACKUP, &backup.key.namespace, name)).into_iter().collect()

@@ -321,6 +321,11 @@ mod tests {
     ];
 
     #[test]
+    fn nothing_counts_on_a_backup_while_it_is_pruned() {
+        run(471, None, false).unwrap();
+    }
+
+    #[test]
     fn each_fault_is_found_when_its_fix_is_taken_out() {
         for (fault, rule) in SABOTAGES {
             let found = (0..20).find_map(|seed| run(seed, Some(fault), false).err());

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use stead_api::{Object, Verb};
 use stead_control::controllers::storage::backup::schedule::KEPT_DEFAULT;
+use stead_control::facts::backup::EXPIRED;
 use stead_control::facts::{matching, volume};
 use stead_control::names::{CLAIM, REPOSITORY, SET_BACKUP};
 use stead_control::stored_backup::backup_in;
@@ -77,10 +78,14 @@ pub async fn expire(context: &Context, access: &Access, new: &Backup) -> Result<
         return show(context, access, can_unlock);
     }
     let Some(policy) = &new.policy else { return Ok(()) };
-    let expired = match open(context, access).await {
-        Ok(opened) => expired(context, access, opened.backups, policy, new),
+    let backups = match open(context, access).await {
+        Ok(opened) => opened.backups,
         failed => return show(context, access, failed),
     };
+    let of_series = backups.iter().filter(|backup| backup.series == new.series);
+    let series: BTreeSet<String> = of_series.map(|backup| backup.id.clone()).collect();
+    let expired = expired(context, access, backups, policy, new);
+    mark_expired(context, &new.namespace, &series, &expired).await;
     if expired.is_empty() {
         return Ok(());
     }
@@ -95,6 +100,21 @@ pub async fn expire(context: &Context, access: &Access, new: &Backup) -> Result<
         }
     }
     outcome
+}
+
+/// A pruning removes the backups long before it ends, and nothing may count on their SetBackups meanwhile.
+async fn mark_expired(context: &Context, namespace: &str, series: &BTreeSet<String>, expired: &[String]) {
+    let objects = Vec::from_iter(context.objects().list(SET_BACKUP, namespace).cloned());
+    for object in objects {
+        let Some(id) = id_of(&object).filter(|id| series.contains(id)) else { continue };
+        // After a failed pruning, a changed schedule may keep it again.
+        let mark = expired.contains(&id).then_some("true");
+        if object.meta.annotation(EXPIRED) != mark {
+            let change = json!({"metadata": {"uid": object.meta.uid, "annotations": {EXPIRED: mark}}});
+            // Its owner may have deleted it.
+            let _ = context.write(crate::subject::patch(&object.key, "", change)).await;
+        }
+    }
 }
 
 /// If this fails, the SetBackup becomes Unavailable when its repository is next opened.
