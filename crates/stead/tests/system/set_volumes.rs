@@ -349,7 +349,9 @@ fn btrfs_enforces_the_size_of_a_claim() {
     let cluster = cluster("quota", 1);
     cluster.apply("apiVersion: storage.k8s.io/v1\nkind: StorageClass\nmetadata: {name: limited}\nprovisioner: stead.local/directory\n\
                    parameters: {enforceSize: 'true'}\nallowVolumeExpansion: true");
-    cluster.sh("truncate -s 1G disk && mkfs.btrfs -q disk && mount -o loop disk data/nodes/node-0/volumes").ok();
+    cluster
+        .sh("truncate -s 1G disk.img && mkfs.btrfs -q disk.img && mount -o loop disk.img data/nodes/node-0/volumes")
+        .ok();
     let _mounted = Mounted(&cluster);
     let mut set = manifest(&cluster, "db", &[]);
     set["spec"]["replicas"] = json!(1);

@@ -89,7 +89,9 @@ fn only_an_empty_device_is_formatted() {
 #[test]
 fn the_file_on_btrfs_is_overwritten_in_place() {
     let cluster = &Cluster::new("xfs-on-btrfs");
-    cluster.sh("truncate -s 700M disk && mkfs.btrfs -q disk && mkdir -p data && mount -o loop disk data").ok();
+    cluster
+        .sh("truncate -s 700M disk.img && mkfs.btrfs -q disk.img && mkdir -p data && mount -o loop disk.img data")
+        .ok();
     let started = cluster.start("--volume-disk 300Mi");
     let attributes = cluster.sh("lsattr -l data/volume-disk.img");
     cluster.sh("stead delete --yes --data-dir data; umount --lazy data").ok();
