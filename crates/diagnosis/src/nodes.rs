@@ -49,11 +49,11 @@ pub fn deletion(cluster: &Cluster, object: &Object, value: &Value) -> Option<Adv
     // Nothing will end that pod but an accident, which then takes the data.
     let is_held = user.is_some_and(|pod| !pod.meta.is_deleting());
     // What it owns or contains has a grace period of its own, by default 30 s.
-    let patience = if object.key.kind == POD || is_held { PATIENCE_SECONDS } else { 6 * PATIENCE_SECONDS };
+    let patience = if object.key.kind == POD { PATIENCE_SECONDS } else { 6 * PATIENCE_SECONDS };
     if let Some(why) = cluster.warning(object, &["FailedKillPod"]) {
         return advice!("cannot stop: {why}", "check its node and the driver of its volumes");
     }
-    object.meta.deletion_timestamp().filter(|due| cluster.now.as_second() - due.as_second() >= patience)?;
+    object.meta.deletion_timestamp().filter(|due| is_held || cluster.now.as_second() - due.as_second() >= patience)?;
     let (finalizers, node) = (joined(object.meta.finalizers.iter().cloned()), text(&value["spec"]["nodeName"]));
     match (user.map(|pod| &*pod.key.name), message(value, "NamespaceContentRemaining", "True")) {
         (Some(pod), _) => {

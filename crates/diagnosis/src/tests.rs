@@ -155,7 +155,7 @@ fn a_workload_names_the_rejection_of_its_pods() {
 fn what_never_ends() {
     let user =
         (POD, "spec: {nodeName: x, containers: [], volumes: [{name: v, persistentVolumeClaim: {claimName: x}}]}");
-    let claim = (CLAIM, "metadata: {deletionTimestamp: THEN}");
+    let claim = (CLAIM, "metadata: {deletionTimestamp: '1970-01-01T01:00:00Z'}");
     assert_eq!(findings(&[READY, user, claim]), "PersistentVolumeClaim is being deleted, but pod x still uses it. ");
     assert_eq!(findings(&[(CRON_JOB, "status: {active: [{}, {}, {}]}")]), "CronJob has 3 Jobs at once. ");
     let init = "{spec: {nodeName: x}, status: {phase: Pending, initContainerStatuses: [{name: wait, state: {running: {}}}], \
