@@ -7,6 +7,7 @@ use stead_api::{KindName, Object};
 use stead_control::facts::has_final_phase;
 use stead_control::names::*;
 use stead_json::Value;
+use stead_safety::Sightings;
 
 use crate::path::{self, Path};
 use crate::{
@@ -80,6 +81,7 @@ impl<'a> Cluster<'a> {
             }
         }
         let has_cause = !answer.items.is_empty();
+        self.add_replaced_claims(asked, &mut answer);
         for object in unexplained {
             for sign in evidence::signs(self, object, &object.value()) {
                 // Beside a known cause, most signs are its effects.
@@ -89,6 +91,22 @@ impl<'a> Cluster<'a> {
             }
         }
         answer
+    }
+
+    /// `stead status` reports these as problems of their application, and also knows the repositories' listings.
+    fn add_replaced_claims(&self, asked: &'a Arc<Object>, answer: &mut Explanation) {
+        let mut claims = self.with_dependencies(asked);
+        claims.retain(|object| object.key.kind == CLAIM && self.is_visible(object));
+        let Some(namespace) = claims.first().map(|claim| &*claim.key.namespace) else { return };
+        for question in stead_safety::replacements::questions(self.snapshot, namespace, &Sightings::new()) {
+            if let Some(claim) =
+                claims.iter().find(|claim| question.claims.iter().any(|name| **name == *claim.key.name))
+            {
+                let what = "was made anew, and may lack the data of a deleted claim".into();
+                let advice = Advice { what, next: question.next(), log: None, may_be_intended: false };
+                answer.add(self.finding(claim, advice), true);
+            }
+        }
     }
 
     fn look_closer(&self, object: &Object, is_failing: bool, answer: &mut Explanation) {

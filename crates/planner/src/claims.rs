@@ -12,6 +12,7 @@ use stead_kinds::statefulset::options::{RESERVE_ORDINALS, ordinals, replica_rang
 use crate::application::labels_of;
 use crate::history::History;
 use crate::list;
+use crate::replacements::Beginning;
 use crate::selection::{Objects, controller, is_built_in};
 use crate::target::Target;
 
@@ -34,6 +35,7 @@ pub struct Claim {
     /// Whether the application is whole without it: a scale-down has left it, or it is read-only or excluded.
     pub is_spare: bool,
     pub created: Option<Timestamp>,
+    pub beginning: Beginning,
     pub history: History,
     /// For an heir: the restores of all claims with its name. They do not tell which of those had its data.
     pub of_namesakes: History,
@@ -246,6 +248,7 @@ impl Search<'_> {
             group: if is_excluded { name.clone() } else { group.unwrap_or_else(|| name.clone()) },
             is_spare: is_spare || is_excluded,
             created: meta["creationTimestamp"].as_str().and_then(|text| text.parse().ok()),
+            beginning: Beginning::of(claim),
             history: History::of(claim),
             of_namesakes: History::default(),
         };

@@ -11,6 +11,7 @@ pub mod listing;
 pub mod machines;
 pub mod plan;
 pub mod point;
+pub mod replacements;
 pub mod retention;
 pub mod selection;
 pub mod target;

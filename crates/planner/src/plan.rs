@@ -18,6 +18,7 @@ use stead_kinds::stead::drill::DrillResult;
 
 use crate::claims::{Claim, Claims, join_application, part_of};
 use crate::point::{Extent, Fate, Form, Loss, Point};
+use crate::replacements;
 use crate::target::{SET, Target};
 
 /// A plan names the last backup of so many earlier claims with one name.
@@ -33,6 +34,8 @@ pub struct Plan<'a> {
     pub splits: Vec<Split<'a>>,
     /// Whether an heir goes back beyond the data that it has got, where that may be of yet another claim.
     pub takes_earlier_claim: bool,
+    /// The restored claims that may be empty in their point, while an older backup has a deleted claim with their name.
+    pub replacements: BTreeSet<String>,
     /// A source names only its worst doubt, which may be another.
     has_given_up_source: bool,
 }
@@ -175,6 +178,14 @@ pub fn plan<'a>(points: &[&'a Point], claims: &Claims, is_wanted: &dyn Fn(&str) 
             holders.entry(claim).or_default().push(point);
         }
     }
+    let has_earlier_backup = |name: &str| {
+        let is_earlier = |point: &&Point| {
+            point.form == Form::Backup && !point.is_damaged_for(name) && !claims[name].existed_at(point.time)
+        };
+        holders.get(name).is_some_and(|points| points.iter().any(is_earlier))
+    };
+    let mut in_question = replacements::in_question(claims, &has_earlier_backup);
+    in_question.retain(|name| has_earlier_backup(name));
     let mut applications: BTreeMap<&Target, BTreeMap<&str, Vec<Member>>> = BTreeMap::new();
     for (name, claim) in claims {
         let holders = holders.remove(name.as_str()).unwrap_or_default();
@@ -197,6 +208,8 @@ pub fn plan<'a>(points: &[&'a Point], claims: &Claims, is_wanted: &dyn Fn(&str) 
         plan.add_split(groups, &together);
         plan.doubt_what_peers_gave_up(groups);
     }
+    in_question.retain(|name| plan.sources.contains_key(*name));
+    plan.replacements = in_question.into_iter().map(str::to_owned).collect();
     plan
 }
 

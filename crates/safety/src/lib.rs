@@ -9,6 +9,7 @@ pub mod mounts;
 mod points;
 mod promises;
 pub mod protection;
+pub mod replacements;
 mod steps;
 mod subjects;
 #[cfg(test)]

@@ -20,6 +20,7 @@ use stead_store::Snapshot;
 use crate::buckets::Places;
 use crate::fill::{self, Fill, GROW_UP_TO};
 use crate::protection::Protection;
+use crate::replacements::Question;
 use crate::verdicts::{Facts, Storage};
 use crate::{Hazard, Subject};
 
@@ -204,11 +205,9 @@ pub fn of_set(objects: &Snapshot, places: &Places, set: &Subject, backups: &[&Ob
     all
 }
 
-/// The next backup would have the empty claim, and a restore prefers it to those of the deleted one.
-pub fn look_back(set: &Subject, claim: &str) -> Step {
-    let target = Target::new(target::SET, &set.namespace, &set.name);
-    let effect = format!("{claim} has started empty. Unless another replica fills it, restore before the next backup.");
-    advice(set, &effect, format!("stead backups {}", target.arguments()))
+pub fn look_back(subject: &Subject, question: &Question) -> Step {
+    let effect = format!("The {}; {}.", question.what(), question.next());
+    advice(subject, &effect, format!("stead backups {}", question.application.arguments()))
 }
 
 fn schedule_among<'a>(backups: &[&'a Object], needs_repository: bool) -> Option<&'a Object> {

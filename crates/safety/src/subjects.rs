@@ -7,18 +7,17 @@ use stead_control::facts;
 use stead_control::names::{CLAIM, SET_BACKUP, STATEFUL_SET, VOLUME};
 use stead_json::Value;
 use stead_kinds::persistentvolume::is_reserved_for;
-use stead_kinds::statefulset::EMPTIED;
 use stead_kinds::stead::drill::DrillPhase;
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, SetBackup};
 use stead_planner::application;
-use stead_planner::claims::{Claims, KINDS, claims_in, name_of};
-use stead_planner::point::Point;
+use stead_planner::claims::{KINDS, claims_in, name_of};
 use stead_planner::target::{self, Target};
 use stead_store::Snapshot;
 
 use crate::buckets::{Places, Sightings};
 use crate::fill::Fill;
 use crate::mounts::{StrayDirectory, stray_directory};
+use crate::replacements::{self, Question};
 use crate::verdicts::Facts;
 use crate::{Claim, Hazard, Proof, Subject, buckets, points, promises, steps};
 
@@ -33,9 +32,10 @@ pub fn assess(
     let mut namespaces: Vec<&str> = objects.list(CLAIM, namespace).map(|claim| &*claim.key.namespace).collect();
     namespaces.dedup();
     let places = buckets::places(objects, sightings);
+    let questions = replacements::questions(objects, namespace, sightings);
     namespaces
         .into_iter()
-        .flat_map(|namespace| of_namespace(objects, namespace, &places, sightings, now, fill_of))
+        .flat_map(|namespace| of_namespace(objects, namespace, &places, sightings, &questions, now, fill_of))
         .collect()
 }
 
@@ -44,6 +44,7 @@ fn of_namespace(
     namespace: &str,
     places: &Places,
     sightings: &Sightings,
+    questions: &[Question],
     now: jiff::Timestamp,
     fill_of: &dyn Fn(&Object) -> Option<Fill>,
 ) -> Vec<Subject> {
@@ -84,6 +85,9 @@ fn of_namespace(
         }
         all
     };
+    let question_of = |claim: &str| {
+        questions.iter().find(|one| one.application.namespace == namespace && one.claims.iter().any(|own| own == claim))
+    };
     let mut sets: BTreeMap<&str, Subject> = BTreeMap::new();
     let mut others = Vec::new();
     for claim in objects.list(CLAIM, namespace) {
@@ -100,6 +104,7 @@ fn of_namespace(
         let selector = &owner["spec"]["template"]["spec"]["nodeSelector"];
         let mut facts = Facts::of(objects, claim, volume, selector, promises.remove(&name).unwrap_or_default());
         facts.bypass = bypass(owner, fill_of(claim));
+        facts.may_be_empty = question_of(&claim.key.name).is_some();
         let verdicts = Hazard::ALL.map(|hazard| facts.verdict(hazard)).into();
         let answer =
             Claim { name: claim.key.name.to_string(), nodes: facts.nodes.clone(), verdicts, fill: fill_of(claim) };
@@ -129,23 +134,15 @@ fn of_namespace(
         add_drills(set, &drills_of(role));
         let first = steps::of_set(objects, places, set, &own);
         set.steps.splice(..0, first);
-        let has_started_empty = |claim: &&Claim| {
-            let key = Key::new(CLAIM, namespace, &claim.name);
-            objects.get(&key).is_some_and(|object| object.meta.annotation(EMPTIED).is_some())
-                && has_only_earlier_backups(&points, &claims, &name_of(&key))
-        };
-        if let Some(claim) = set.claims.iter().find(has_started_empty) {
-            set.steps.insert(0, steps::look_back(set, &claim.name));
+    }
+    let mut subjects = Vec::from_iter(sets.into_values().chain(others));
+    for subject in &mut subjects {
+        if let Some(question) = subject.claims.iter().find_map(|claim| question_of(&claim.name)) {
+            // A backup or a drill of what may be an empty database can wait.
+            subject.steps = vec![steps::look_back(subject, question)];
         }
     }
-    sets.into_values().chain(others).collect()
-}
-
-/// Whether there are backups of an earlier claim with this name, and none of all replicas has today's data.
-fn has_only_earlier_backups(points: &[Point], claims: &Claims, name: &str) -> bool {
-    let holders = Vec::from_iter(points.iter().filter(|point| point.held.contains_key(name)));
-    let is_earlier = |point: &Point| !claims[name].existed_at(point.time);
-    holders.iter().any(|point| is_earlier(point)) && holders.iter().all(|point| is_earlier(point) || point.is_fragment)
+    subjects
 }
 
 /// Joins the claims of each application into one subject, whose kind is that of [`Subject::application`].

@@ -1,5 +1,7 @@
 //! The answers for a set of two replicas, as its backups and its claims change.
 
+mod replacements;
+
 use jiff::Timestamp;
 use stead_control::fixture::{World, merge};
 use stead_control::names::{CLAIM, REPOSITORY, SET_BACKUP, STATEFUL_SET, VOLUME};
@@ -205,22 +207,6 @@ fn the_steps_lead_to_a_proven_backup() {
         change(world, SET_BACKUP, "first", json!({"status": {"drillResult": result}}));
         assert_eq!(outcomes(world)[2..], [Depends; 3]);
     }
-}
-
-#[test]
-fn the_old_data_of_a_claim_that_has_started_empty_comes_before_its_backup() {
-    let world = &mut world();
-    let is_advised = |world: &World| set(world).steps[0].command == "stead backups sts/db -n default";
-    let annotations = json!({stead_kinds::statefulset::EMPTIED: at(200)});
-    change(world, CLAIM, "data-db-1", json!({"metadata": {"creationTimestamp": at(200), "annotations": annotations}}));
-    assert!(!is_advised(world));
-    back_up(world, "before", 100, None);
-    assert!(is_advised(world));
-    back_up(world, "of-one", 250, None);
-    change(world, SET_BACKUP, "of-one", json!({"spec": {"ordinal": 1}}));
-    assert!(is_advised(world));
-    back_up(world, "after", 300, None);
-    assert!(!is_advised(world));
 }
 
 #[test]

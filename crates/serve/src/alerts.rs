@@ -33,7 +33,7 @@ pub(crate) struct Rules {
     pub machine_name: fn(&Server) -> String,
     pub of_machine: fn(&Server) -> Vec<Problem>,
     pub is_site_overdue: fn(&Server) -> bool,
-    pub of_cluster: fn(&Server) -> Vec<Problem>,
+    pub of_cluster: fn(&Arc<Server>) -> Vec<Problem>,
 }
 
 /// Why this server's last calls have failed.

@@ -24,6 +24,8 @@ use tokio::time::{Instant, timeout_at};
 use crate::Server;
 
 const LOOK_TIMEOUT: Duration = Duration::from_secs(10);
+/// An earlier claim's backups are older than the question about them, so the webhook seldom needs a newer listing.
+const UNASKED_AGE_MAX: Duration = Duration::from_secs(3600);
 /// Routes do not depend on it.
 const ANY_PORT: u16 = 443;
 
@@ -38,13 +40,20 @@ struct Look {
     begun: Instant,
     /// Its sender is dropped when the look ends.
     sighting: watch::Receiver<Sighting>,
+    /// The last listing before this look.
+    earlier: Option<Arc<[Backup]>>,
 }
 
 impl Look {
-    fn begin(server: &Arc<Server>, object: &Arc<Object>) -> Look {
+    fn begin(server: &Arc<Server>, object: &Arc<Object>, earlier: Option<Arc<[Backup]>>) -> Look {
         let (sender, sighting) = watch::channel(Sighting::default());
-        let look =
-            Look { uid: object.meta.uid.clone(), generation: object.meta.generation, begun: Instant::now(), sighting };
+        let look = Look {
+            uid: object.meta.uid.clone(),
+            generation: object.meta.generation,
+            begun: Instant::now(),
+            sighting,
+            earlier,
+        };
         let server = Arc::clone(server);
         let object = Arc::clone(object);
         // Without a thread, the repository counts as silent.
@@ -54,6 +63,10 @@ impl Look {
             }
         });
         look
+    }
+
+    fn last_listing(&self) -> Option<Arc<[Backup]>> {
+        self.sighting.borrow().backups.clone().or_else(|| self.earlier.clone())
     }
 
     fn is_current(&self, object: &Object, age_max: Duration) -> bool {
@@ -102,6 +115,18 @@ pub(crate) async fn gather(server: &Arc<Server>, age_max: Duration) -> Sightings
     sightings
 }
 
+/// The last listing of each repository. It neither waits nor looks, and a look that is under way changes nothing.
+pub(crate) fn last_listings(server: &Server) -> Sightings {
+    let looks = server.repository_looks.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let sighting = |look: &Look| Sighting { backups: look.last_listing(), ..Sighting::default() };
+    looks.iter().map(|(name, look)| (name.clone(), sighting(look))).collect()
+}
+
+/// Begins a look into each repository that nobody has asked about for a long time.
+pub(crate) fn renew_old_listings(server: &Arc<Server>) {
+    current_looks(server, UNASKED_AGE_MAX);
+}
+
 fn is_added(server: &Server, url: &str) -> bool {
     let head = server.plane.head();
     head.store.snapshot.list(REPOSITORY, "").any(|object| RepositorySpec::of(object).is_ok_and(|spec| spec.url == url))
@@ -113,8 +138,11 @@ fn current_looks(server: &Arc<Server>, age_max: Duration) -> BTreeMap<String, Lo
     for object in server.plane.head().store.snapshot.list(REPOSITORY, "") {
         // The repository's job keeps trying the others, whose backups do not count.
         if let RepositoryStatus { id: Some(_), open_error: None, .. } = RepositoryStatus::of(object) {
-            let look = earlier.remove(&*object.key.name).filter(|look| look.is_current(object, age_max));
-            looks.insert(object.key.name.to_string(), look.unwrap_or_else(|| Look::begin(server, object)));
+            let look = match earlier.remove(&*object.key.name) {
+                Some(look) if look.is_current(object, age_max) => look,
+                outdated => Look::begin(server, object, outdated.and_then(|look| look.last_listing())),
+            };
+            looks.insert(object.key.name.to_string(), look);
         }
     }
     looks.clone()

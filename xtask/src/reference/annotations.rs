@@ -253,6 +253,13 @@ const PLACES: &[Place] = &[
                 page: "operate.md#exclude-paths",
             },
             Annotation {
+                name: "may-start-empty",
+                values: "`true`, `false`",
+                default: "`false`",
+                effect: "Says that the claim needs nothing of a deleted claim with its name.",
+                page: "restores.md#a-claim-was-deleted",
+            },
+            Annotation {
                 name: "data-source",
                 values: "`predecessor`",
                 default: "none",

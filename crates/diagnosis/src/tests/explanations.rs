@@ -217,3 +217,12 @@ fn a_container_that_ended_with_its_node_has_not_crashed() {
     says(&[(POD, pod), (EVENT, &event)], "NOTE stopped 70 s ago");
     says(&[(POD, pod), (EVENT, &event.replace(":59:", ":57:"))], "FAULT crashed 70 s ago");
 }
+
+#[test]
+fn a_claim_that_has_started_empty() {
+    let claim = "{metadata: {annotations: {stead.local/emptied: THEN}}, spec: {volumeName: v}, status: {phase: Bound}}";
+    says(
+        &[(CLAIM, claim)],
+        "FAULT was made anew, and may lack the data of a deleted claim; `stead backups pvc/x -n n`",
+    );
+}

@@ -120,6 +120,22 @@ fn the_last_backup_of_each_earlier_claim_is_named() {
 }
 
 #[test]
+fn a_plan_names_the_claims_that_may_be_empty_while_an_older_backup_has_their_data() {
+    let mut all = claims("db", ALL);
+    all.get_mut("data-0").unwrap().created = Some(at(5));
+    let replacements = |points: &[Point], all: &Claims, wanted: &str| {
+        Vec::from_iter(plan(&Vec::from_iter(points), all, &|name| wanted.contains(name)).replacements)
+    };
+    let points = [point(1, ALL), Point { drill: Some(DrillResult::Failed), ..point(6, ALL) }];
+    assert_eq!(replacements(&points, &all, ALL), ["data-0"]);
+    assert!(replacements(&points, &all, "data-1").is_empty());
+    all.get_mut("data-0").unwrap().beginning = replacements::Beginning::Emptied;
+    assert!(replacements(&points[1..], &all, ALL).is_empty(), "there is nothing to choose");
+    all.get_mut("data-0").unwrap().beginning = replacements::Beginning::Intended;
+    assert!(replacements(&points, &all, ALL).is_empty());
+}
+
+#[test]
 fn the_restores_of_earlier_claims_give_up_backups_and_prove_none_to_be_the_heirs() {
     let restore = |to, when| Restore { to: at(to), at: at(when), left: None };
     let noted = History::default().with(restore(1, 3)).with(restore(6, 9));

@@ -32,7 +32,10 @@ pub(crate) const RULES: Rules = Rules {
     machine_name: facts::own_name,
     of_machine,
     is_site_overdue: duties::is_site_overdue,
-    of_cluster: |server| [of_cluster(server), super::findings::as_problems(server)].concat(),
+    of_cluster: |server| {
+        crate::sightings::renew_old_listings(server);
+        [of_cluster(server), super::findings::as_problems(server)].concat()
+    },
 };
 
 /// All but the findings, which have a route of their own because RBAC filters them.
@@ -106,7 +109,13 @@ fn of_cluster(server: &Server) -> Vec<Problem> {
     }
     all.extend(duties::of_nodes(server).iter().filter_map(Assigned::problem));
     all.extend(duties::faults_of_nodes(server));
-    all.extend(of_objects(&server.plane.head().store.snapshot));
+    let snapshot = &server.plane.head().store.snapshot;
+    all.extend(of_objects(snapshot));
+    for question in stead_safety::replacements::questions(snapshot, "", &crate::sightings::last_listings(server)) {
+        let application = &question.application;
+        let text = format!("{}; {}", question.what(), question.next());
+        all.push(Problem::new("ClaimReplaced", &application.name, text).in_namespace(&application.namespace));
+    }
     all
 }
 

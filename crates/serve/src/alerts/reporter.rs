@@ -84,7 +84,7 @@ pub(crate) fn start(dir: &Path, rules: Rules) -> Result<Arc<OnceLock<Weak<Server
             std::thread::sleep(Duration::from_secs(pause.unsigned_abs()));
             let server = started.get().and_then(Weak::upgrade);
             // A rule that panics over one object must not end the server or all reports. The heartbeat stops meanwhile.
-            pause = catch_unwind(AssertUnwindSafe(|| reporter.poll(server.as_deref()))).unwrap_or(REPEAT_SECONDS);
+            pause = catch_unwind(AssertUnwindSafe(|| reporter.poll(server.as_ref()))).unwrap_or(REPEAT_SECONDS);
         }
     })?;
     Ok(watched)
@@ -98,14 +98,14 @@ pub(crate) fn forget(dir: &Path) -> io::Result<()> {
 
 impl Reporter {
     /// Returns the seconds until the next poll.
-    fn poll(&mut self, server: Option<&Server>) -> i64 {
+    fn poll(&mut self, server: Option<&Arc<Server>>) -> i64 {
         let invalid = server.and_then(|server| self.read_settings(server).err());
         let Ok(settings) = Settings::parse(&self.settings) else { return POLL_SECONDS };
         // A single server with a full disk still knows all objects.
         let leader = server.filter(|server| {
             !server.plane.is_following() && !server.role.servers().is_some_and(|servers| servers.is_cut_off())
         });
-        self.report_machine(server, &settings);
+        self.report_machine(server.map(Arc::as_ref), &settings);
         let saved = self.save_file();
         let saved = saved.and(self.report_cluster(leader, &settings));
         if !self.is_unsaved
@@ -127,7 +127,7 @@ impl Reporter {
                 let why = "this restored cluster sends no heartbeat; if it replaces its original, run `stead repository take-over`";
                 self.heartbeats = Calls { failure: Some(Arc::new(why.into())), ..Calls::default() };
             }
-            Some(target) if is_well && !leader.is_some_and(self.rules.is_site_overdue) => {
+            Some(target) if is_well && !leader.is_some_and(|server| (self.rules.is_site_overdue)(server)) => {
                 if self.heartbeats.have_rested(REPEAT_SECONDS) {
                     self.heartbeats.note(target.call(None), "the heartbeat fails");
                 }
@@ -165,7 +165,7 @@ impl Reporter {
         self.of_machine.send(settings, &format!("server/{}", self.machine));
     }
 
-    fn report_cluster(&mut self, leader: Option<&Server>, settings: &Settings) -> Result<()> {
+    fn report_cluster(&mut self, leader: Option<&Arc<Server>>, settings: &Settings) -> Result<()> {
         let Some(server) = leader else {
             self.of_cluster = None;
             return Ok(());

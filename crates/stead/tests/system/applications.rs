@@ -109,13 +109,14 @@ fn a_plan_needs_its_id_if_a_claim_was_saved_before_it_was_filled() {
     cluster.eventually("kubectl -n shop exec db-0 -- test ! -e /data/rows");
     cluster.stead("backup sts/db -n shop --to disk").ok();
     cluster.stead("restore sts/db -n shop --dry-run").says("claim shop/data-db-0 may be EMPTY in backup");
+    cluster.kubectl("-n shop annotate pvc data-db-0 stead.local/may-start-empty=true").ok();
     let refusal = cluster.stead("restore sts/db -n shop --yes");
     assert!(refusal.code == 1 && refusal.out.contains("because a claim may be empty in its backup"), "{refusal}");
 
     write(cluster, "db-0", "from a peer");
     cluster.wait("pod/db-0 -n shop", "condition=Ready");
     cluster.stead("backup sts/db -n shop --to disk").ok();
-    cluster.stead("restore sts/db -n shop --yes").says("had replaced a deleted claim, and has only what it got since");
+    cluster.stead("restore sts/db -n shop --yes").ok();
     has(cluster, "db-0", "from a peer");
 }
 

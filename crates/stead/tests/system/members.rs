@@ -59,11 +59,11 @@ fn one_member_is_restored_and_emptied_while_the_others_serve() {
     cluster.kubectl("exec db-2 -- touch /data/damage").ok();
     cluster.stead("restore pvc/data-db-2 --yes").ok();
     cluster.eventually("kubectl exec db-2 -- test ! -e /data/damage");
-    assert!(!cluster.stead("status").out.contains("started empty"));
+    assert!(!cluster.stead("status").out.contains("made anew"));
 
     cluster.sh("kubectl delete pvc data-db-2 --wait=false && kubectl delete pod db-2").ok();
     cluster.event("Pod db-2 starts on an empty volume");
-    cluster.eventually("stead status --data-dir data | grep 'data-db-2 has started empty'");
+    cluster.eventually("stead status --data-dir data | grep 'data-db-2 was made anew'");
     assert_eq!(others(), before);
     cluster.kubectl("scale sts db --replicas 5").ok();
     cluster.eventually("kubectl get pod db-4");

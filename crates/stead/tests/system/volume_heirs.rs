@@ -1,26 +1,13 @@
 //! Which backups count for a claim that was made anew, and has got the data of an earlier one.
 
 use crate::cluster::Cluster;
+use crate::plans::{agree, await_next_second};
 use crate::volume_identity::{runs_with, with_database};
 
 /// Deletes the claim, and has the set start on an empty one.
 fn empty_database(cluster: &Cluster) {
     cluster.sh("kubectl cordon node-1 && kubectl delete pvc data-db-0 --wait=false && kubectl delete pod db-0").ok();
     cluster.eventually("kubectl exec db-0 -- test ! -e /data/day");
-}
-
-/// A claim has its creation time in whole seconds.
-fn await_next_second(cluster: &Cluster) {
-    cluster.eventually(&format!("[ $(date +%s) -gt {} ]", jiff::Timestamp::now().as_second() + 1));
-}
-
-/// Runs a command that demands the id of its plan, and then the one that it prints. Returns the plan.
-#[track_caller]
-fn agree(cluster: &Cluster, command: &str) -> String {
-    let stopped = cluster.stead(command);
-    assert!(stopped.code != 0 && stopped.out.contains("--yes alone does not agree"), "{stopped}");
-    cluster.sh(stopped.out.lines().last().unwrap()).ok();
-    stopped.out
 }
 
 #[test]

@@ -73,6 +73,12 @@ impl Catalog {
             }
         }
         self.histories().add_to(&mut claims);
+        // The owner may have answered since the backup, and a local backup has no annotations.
+        for (name, claim) in &mut claims {
+            if let Some(live) = self.live.get(name).filter(|live| live.created == claim.created) {
+                claim.beginning = live.beginning;
+            }
+        }
         let plan = plan(&points, &claims, &|_| true);
         let base = self.base();
         let empty = Saved { objects: Objects::new(), manifest: Manifest::new(true, Vec::new()) };
@@ -110,7 +116,7 @@ impl Catalog {
             Some("a replica would get data of a time that you have given up")
         } else if plan.takes_earlier_claim {
             Some("a backup is from before its claim was made anew")
-        } else if self.emptied_claims(plan).iter().any(|(claim, saved)| saved.has_unready_pod(claim)) {
+        } else if !self.emptied_claims(plan).is_empty() {
             Some("a claim may be empty in its backup")
         } else if self.successor.is_some() {
             Some("the cluster that has replaced this one has newer backups")
@@ -126,9 +132,8 @@ impl Catalog {
         // An undo counts only by its name, so nothing goes before it.
         let passed_over = plan.passed_over.iter().filter(|one| one.point.form != Form::Undo || plan.sources.is_empty());
         let mut remarks = Vec::from_iter(passed_over.map(ToString::to_string));
-        for (claim, saved) in self.emptied_claims(plan) {
+        for (claim, why) in self.emptied_claims(plan) {
             let point = plan.sources[claim].point;
-            let why = if saved.has_unready_pod(claim) { "its pod was not ready" } else { "has only what it got since" };
             remarks.push(format!("claim {claim} may be EMPTY in {point}: it had replaced a deleted claim, and {why}"));
         }
         remarks.extend(plan.splits.iter().map(ToString::to_string));
@@ -164,16 +169,19 @@ impl Catalog {
         remarks
     }
 
-    /// The claims that were saved after they had started empty, while an older backup has an earlier claim's data.
-    fn emptied_claims<'p>(&self, plan: &'p Plan) -> BTreeMap<&'p String, &Saved> {
+    /// The claims that may be empty in their backup while an older one has an earlier claim's data, and why.
+    fn emptied_claims<'p>(&self, plan: &'p Plan) -> BTreeMap<&'p String, &'static str> {
         let mut claims = BTreeMap::new();
         for (claim, source) in &plan.sources {
             let has_earlier = |one: &PassedOver| one.why == Doubt::OfEarlierClaim && one.point.held.contains_key(claim);
             if plan.passed_over.iter().any(has_earlier)
                 && let Some(saved) = &self.entry_of(source.point).saved
                 && saved.has_started_empty(claim)
+                && saved.has_unready_pod(claim)
             {
-                claims.insert(claim, saved);
+                claims.insert(claim, "its pod was not ready");
+            } else if plan.replacements.contains(claim) {
+                claims.insert(claim, "has only what it got since");
             }
         }
         claims

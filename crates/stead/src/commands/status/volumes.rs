@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Result;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use serde::Serialize;
 use stead_client::Client;
 use stead_json::Value;
@@ -13,10 +13,9 @@ use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, LAST_BACKUP, RES
 use stead_kinds::persistentvolume::identity::NOTICE;
 use stead_kinds::persistentvolume::moves::{FOLLOW_POD, Move, Phase};
 use stead_kinds::persistentvolume::replicas::DETAILS;
-use stead_kinds::statefulset::EMPTIED;
 use stead_kinds::stead::Phase as BackupPhase;
 use stead_kinds::stead::set_backup::BackupStatus;
-use stead_planner::history::{History, RESTORED};
+use stead_planner::history::History;
 
 const CLAIMS_NAMED_MAX: usize = 10;
 const WAITS: &str = "waits for its node";
@@ -101,7 +100,6 @@ impl Volume {
                 .map(|rest| format!("is being restored; after an interruption, run `{rest}`")))
             .or(text(&of_volume[NOTICE]))
             .or(text(&of_volume[DIRECTORY_ERROR]))
-            .or_else(|| emptied(claim))
             .or(text(&of_claim[DETAILS]));
         let plain = match of_claim[FOLLOW_POD].as_str().or(of_volume[FOLLOW_POD].as_str()) {
             _ if node.is_none() => "-",
@@ -146,19 +144,6 @@ impl Volume {
         let newest = times.filter(|time| !self.history.gives_up(*time)).max().map(|time| format!("{time:.0}"));
         self.last_backup = self.last_backup.take().max(newest);
     }
-}
-
-/// Most programs copy the data from their peers, so this is no problem. It shows for a day, or until a restore.
-fn emptied(claim: &Value) -> Option<String> {
-    let annotations = &claim["metadata"]["annotations"];
-    let time: Timestamp = annotations[EMPTIED].as_str()?.parse().ok()?;
-    let is_recent = stead_io::clock::now().duration_since(time) < SignedDuration::from_hours(24);
-    (is_recent && annotations[RESTORED].is_null()).then(|| {
-        format!(
-            "has started empty at {time:.0}, in the place of a deleted claim; `stead backups` lists what that had, and \
-             `stead volume list` its volume, if that was retained"
-        )
-    })
 }
 
 /// Names the volumes that a drain has left on a node.

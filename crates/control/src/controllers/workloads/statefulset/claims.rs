@@ -45,8 +45,8 @@ pub fn create_missing(set: &Set, ordinal: i64, plan: &mut Plan) -> bool {
         for seed in seeds.iter().filter(|seed| seed.is_for(template)) {
             seed.apply(set, &mut claim);
         }
-        let has_source =
-            ["dataSource", "dataSourceRef", "selector"].iter().any(|field| claim["spec"][*field].is_object());
+        let sources = ["dataSource", "dataSourceRef", "selector", "volumeName"];
+        let has_source = sources.iter().any(|field| !claim["spec"][*field].is_null());
         if !has_source && super::conditions::had_all_claims(set) {
             claim["metadata"]["annotations"][EMPTIED] = facts::time(set.view.now);
             let text = format!("Pod {pod} starts on an empty volume, because its claim {name} was deleted");

@@ -1,0 +1,134 @@
+//! Finds the claims that have replaced a deleted claim, and may lack its data.
+//!
+//! A program starts on an empty volume as readily as on its old one, and Stead cannot see whether it has copied its
+//! data from a peer. So the question stays open until the owner restores the claim, adopts a volume for it, or sets
+//! [`MAY_START_EMPTY`]. Meanwhile `stead status` reports it, and no backup of the new claim counts as certain.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use stead_json::Value;
+use stead_kinds::statefulset::EMPTIED;
+
+use crate::claims::{Claim, Claims};
+use crate::target::{SET, Target};
+
+/// On a claim, with the value `true`: it needs nothing of an earlier claim with its name.
+pub const MAY_START_EMPTY: &str = "stead.local/may-start-empty";
+
+/// What a claim's object says of the data that it has started with.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Beginning {
+    /// Only a backup can show that another claim had its name.
+    #[default]
+    Unknown,
+    /// Its set has created it empty, in the place of a deleted claim.
+    Emptied,
+    /// Its owner has named a source for it, or has accepted that it had none.
+    Intended,
+}
+
+impl Beginning {
+    pub fn of(claim: &Value) -> Beginning {
+        let annotations = &claim["metadata"]["annotations"];
+        let has_source = ["dataSource", "dataSourceRef"].iter().any(|field| claim["spec"][*field].is_object());
+        if has_source || annotations[MAY_START_EMPTY] == "true" {
+            Beginning::Intended
+        } else if annotations[EMPTIED].is_string() {
+            Beginning::Emptied
+        } else {
+            Beginning::Unknown
+        }
+    }
+}
+
+/// The claims whose question is open. `has_earlier_backup` says whether a backup has an earlier claim with that name.
+pub fn in_question<'a>(claims: &'a Claims, has_earlier_backup: &dyn Fn(&str) -> bool) -> BTreeSet<&'a str> {
+    let mut open = BTreeSet::new();
+    for (name, claim) in claims.iter().filter(|(_, claim)| !claim.is_spare && claim.history.is_empty()) {
+        if claim.beginning == Beginning::Emptied || claim.beginning == Beginning::Unknown && has_earlier_backup(name) {
+            open.insert(name.as_str());
+        }
+    }
+    if open.is_empty() {
+        return open;
+    }
+    // A scale-up reuses the names of members that a scale-down has removed, while the first member keeps its data.
+    let first_members = first_members(claims);
+    let open_members = BTreeSet::from_iter(open.iter().map(|name| claims[*name].group.as_str()));
+    let has_joined = |name: &str, claim: &Claim| {
+        let first = first_members.get(&claim.application).filter(|_| is_of_member(name, claim));
+        claim.beginning == Beginning::Unknown && first.is_some_and(|first| !open_members.contains(first))
+    };
+    open.retain(|name| !has_joined(name, &claims[*name]));
+    open
+}
+
+/// A claim that the replicas share is a group by itself.
+fn is_of_member(name: &str, claim: &Claim) -> bool {
+    claim.application.kind == SET && !claim.is_spare && claim.group != name
+}
+
+/// The group with the lowest ordinal in each StatefulSet.
+fn first_members(claims: &Claims) -> BTreeMap<&Target, &str> {
+    let mut firsts: BTreeMap<&Target, &str> = BTreeMap::new();
+    for (_, claim) in claims.iter().filter(|(name, claim)| is_of_member(name, claim)) {
+        let first = firsts.entry(&claim.application).or_insert(&claim.group);
+        // The groups of a set differ only in the number at their end.
+        if (claim.group.len(), claim.group.as_str()) < (first.len(), *first) {
+            *first = &claim.group;
+        }
+    }
+    firsts
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+    use stead_json::json;
+
+    use super::*;
+    use crate::history::{History, Restore};
+
+    fn members(kind: &str) -> Claims {
+        let application = Target::new(kind, "shop", "db");
+        let claim =
+            |ordinal| Claim { application: application.clone(), group: format!("db-{ordinal}"), ..Claim::default() };
+        [9, 10].map(|ordinal| (format!("data-{ordinal}"), claim(ordinal))).into()
+    }
+
+    fn open<'a>(claims: &'a Claims, with_earlier_backup: &str) -> Vec<&'a str> {
+        Vec::from_iter(in_question(claims, &|name| with_earlier_backup.contains(name)))
+    }
+
+    #[test]
+    fn a_reinstallation_is_in_question_and_a_scale_up_is_not() {
+        assert!(open(&members("sts"), "").is_empty());
+        assert_eq!(open(&members("sts"), "data-9 data-10"), ["data-10", "data-9"]);
+        assert_eq!(open(&members("sts"), "data-9"), ["data-9"]);
+        assert!(open(&members("sts"), "data-10").is_empty());
+        assert_eq!(open(&members("cluster"), "data-10"), ["data-10"]);
+    }
+
+    #[test]
+    fn a_claim_that_its_set_has_emptied_is_in_question_until_its_owner_answers() {
+        let emptied = Claim { beginning: Beginning::Emptied, ..members("sts")["data-10"].clone() };
+        let is_open = |claim: Claim| {
+            let mut claims = members("sts");
+            claims.insert("data-10".into(), claim);
+            open(&claims, "") == ["data-10"]
+        };
+        assert!(is_open(emptied.clone()));
+        let history = History::default().with(Restore { to: Timestamp::MIN, at: Timestamp::MAX, left: None });
+        assert!(!is_open(Claim { history, ..emptied.clone() }));
+        assert!(!is_open(Claim { is_spare: true, ..emptied.clone() }));
+        assert!(!is_open(Claim { beginning: Beginning::Intended, ..emptied }));
+    }
+
+    #[test]
+    fn only_a_source_or_a_clear_yes_is_an_answer() {
+        let with = |answer| json!({"metadata": {"annotations": {EMPTIED: "now", MAY_START_EMPTY: answer}}});
+        assert_eq!(Beginning::of(&with("true")), Beginning::Intended);
+        assert_eq!(Beginning::of(&with("false")), Beginning::Emptied);
+        assert_eq!(Beginning::of(&json!({"spec": {"dataSource": {"name": "snapshot"}}})), Beginning::Intended);
+    }
+}

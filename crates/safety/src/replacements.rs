@@ -1,0 +1,175 @@
+//! Asks the owner of an application about the claims that have replaced deleted ones, and may lack their data.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use stead_api::Object;
+use stead_control::facts::{cluster, volume};
+use stead_control::names::{CLAIM, SET_BACKUP, SNAPSHOT_CONTENT, VOLUME};
+use stead_control::retained_backup;
+use stead_kinds::statefulset::EMPTIED;
+use stead_kinds::stead::Phase;
+use stead_kinds::stead::set_backup::{BackupStatus, RetainedRecord};
+use stead_planner::application;
+use stead_planner::claims::{Claims, KINDS, claims_in, key_of, name_of};
+use stead_planner::history::RESTORED;
+use stead_planner::replacements::{MAY_START_EMPTY, in_question};
+use stead_planner::target::Target;
+use stead_store::Snapshot;
+use stead_transfer::repository::identity;
+
+use crate::Sightings;
+
+/// A message names so many claims, and so does its command.
+const CLAIMS_NAMED_MAX: usize = 8;
+
+#[derive(Debug)]
+pub struct Question {
+    pub application: Target,
+    /// Without their namespace.
+    pub claims: Vec<String>,
+    /// When the first of them was created.
+    since: Timestamp,
+    has_backup: bool,
+    /// The volume of a deleted claim.
+    retained: Option<String>,
+    has_other_replicas: bool,
+}
+
+impl Question {
+    /// What has happened.
+    pub fn what(&self) -> String {
+        let names = self.named_claims().join(", ");
+        let since = self.since;
+        match self.claims.len() {
+            1 => format!("claim {names} was made anew at {since}, and may lack the data of the deleted one"),
+            _ => format!("claims {names} were made anew at {since}, and may lack the data of the deleted ones"),
+        }
+    }
+
+    /// How to get the old data, and how to go on without it.
+    pub fn next(&self) -> String {
+        let application = self.application.arguments();
+        let way_back = if let Some(volume) = &self.retained {
+            format!("`stead volume adopt {volume}` brings back a retained volume")
+        } else if self.has_backup {
+            let others =
+                if self.has_other_replicas { ", with the other replicas, which may have newer data" } else { "" };
+            format!("`stead restore {application} --before {}` goes back to a backup{others}", self.since)
+        } else {
+            format!("`stead backups {application}` shows whether a backup has that")
+        };
+        let reason =
+            if self.has_other_replicas { "the other replicas have filled it" } else { "you meant to start over" };
+        format!("{way_back}; if {reason}, run `{}`", self.command_to_accept())
+    }
+
+    fn command_to_accept(&self) -> String {
+        let names = self.named_claims().join(" ");
+        format!("kubectl -n {} annotate --overwrite pvc {names} {MAY_START_EMPTY}=true", self.application.namespace)
+    }
+
+    fn named_claims(&self) -> &[String] {
+        &self.claims[..self.claims.len().min(CLAIMS_NAMED_MAX)]
+    }
+}
+
+/// The open questions of a namespace, or with "" of all.
+pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> Vec<Question> {
+    let first_backups = FirstBackups::of(objects, namespace, sightings);
+    let has_earlier_backup = |claim: &Object| first_backups.has_one_before(claim);
+    let mut namespaces = BTreeSet::new();
+    // Finding the applications of a namespace costs more than this look at its claims.
+    for claim in objects.list(CLAIM, namespace) {
+        let is_answered =
+            claim.meta.annotation(RESTORED).is_some() || claim.meta.annotation(MAY_START_EMPTY) == Some("true");
+        if !is_answered && (claim.meta.annotation(EMPTIED).is_some() || has_earlier_backup(claim)) {
+            namespaces.insert(&*claim.key.namespace);
+        }
+    }
+    let mut all = Vec::new();
+    for namespace in namespaces {
+        let claims = claims_in(&application::in_namespace(objects, namespace, KINDS));
+        let has_backup = |name: &str| objects.get(&key_of(name)).is_some_and(|claim| has_earlier_backup(claim));
+        let mut by_application: BTreeMap<&Target, Vec<&str>> = BTreeMap::new();
+        for name in in_question(&claims, &has_backup) {
+            by_application.entry(claims[name].whole()).or_default().push(name);
+        }
+        for (application, names) in by_application {
+            all.push(Question {
+                application: application.clone(),
+                claims: names.iter().map(|name| key_of(name).name.to_string()).collect(),
+                since: names.iter().filter_map(|name| claims[*name].created).min().unwrap_or_default(),
+                has_backup: names.iter().any(|name| has_backup(name)),
+                retained: retained_volume(objects, &names),
+                has_other_replicas: has_other_replicas(&claims, application, &names),
+            });
+        }
+    }
+    all
+}
+
+fn has_other_replicas(claims: &Claims, application: &Target, in_question: &[&str]) -> bool {
+    let groups = BTreeSet::from_iter(in_question.iter().map(|name| &claims[*name].group));
+    claims.values().any(|claim| claim.whole() == application && !claim.is_spare && !groups.contains(&claim.group))
+}
+
+fn retained_volume(objects: &Snapshot, claims: &[&str]) -> Option<String> {
+    let mut released = Vec::new();
+    for object in objects.list(VOLUME, "") {
+        if volume::claim_of(object).is_some_and(|claim| claims.contains(&name_of(&claim).as_str())) {
+            let value = object.value();
+            if value["status"]["phase"] == "Released" && value["spec"]["persistentVolumeReclaimPolicy"] == "Retain" {
+                released.push(object);
+            }
+        }
+    }
+    let newest = released.into_iter().max_by_key(|object| object.meta.creation_timestamp)?;
+    Some(newest.key.name.to_string())
+}
+
+/// The time of the oldest backup with each claim, by `NAMESPACE/NAME`.
+#[derive(Default)]
+struct FirstBackups(BTreeMap<String, Timestamp>);
+
+impl FirstBackups {
+    fn of(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> FirstBackups {
+        let mut first = FirstBackups::default();
+        for backup in objects.list(SET_BACKUP, namespace).filter(|backup| Phase::of(backup) == Phase::Ready) {
+            first.add_local(&backup.key.namespace, &BackupStatus::of(backup));
+        }
+        // Retained backups and those in repositories outlast their namespace.
+        for content in objects.list(SNAPSHOT_CONTENT, "") {
+            if let Some(record) = content.meta.annotation(retained_backup::RECORD).and_then(RetainedRecord::parse)
+                && let Some(namespace) = content.value()["spec"]["volumeSnapshotRef"]["namespace"].as_str()
+            {
+                first.add_local(namespace, &record.status);
+            }
+        }
+        let own = identity::of(&objects.get(&cluster::key()).map(|one| one.value()).unwrap_or_default());
+        let listed = Vec::from_iter(sightings.values().filter_map(|seen| seen.backups.as_deref()).flatten());
+        let lineage = own.lineage(&listed);
+        for backup in listed.into_iter().filter(|backup| backup.damage.is_none() && lineage.contains(&backup.id)) {
+            for claim in backup.claims.keys() {
+                first.add(claim.clone(), backup.time);
+            }
+        }
+        first
+    }
+
+    fn add_local(&mut self, namespace: &str, status: &BackupStatus) {
+        let Some(time) = status.time() else { return };
+        for volume in &status.volumes {
+            self.add(format!("{namespace}/{}", volume.claim), time);
+        }
+    }
+
+    fn add(&mut self, claim: String, time: Timestamp) {
+        let first = self.0.entry(claim).or_insert(time);
+        *first = time.min(*first);
+    }
+
+    fn has_one_before(&self, claim: &Object) -> bool {
+        self.0.get(&name_of(&claim.key)).is_some_and(|first| Some(*first) < claim.meta.creation_timestamp)
+    }
+}

@@ -1,0 +1,68 @@
+//! The answers while a claim has replaced a deleted one.
+
+use stead_kinds::statefulset::EMPTIED;
+use stead_planner::clusters::Identity;
+use stead_planner::listing::Backup;
+use stead_planner::replacements::MAY_START_EMPTY;
+
+use super::*;
+use crate::replacements::questions;
+
+fn advice(world: &World, sightings: &Sightings) -> Vec<String> {
+    questions(world.store.snapshot(), "", sightings).iter().map(|question| question.next()).collect()
+}
+
+#[test]
+fn no_backup_of_an_emptied_claim_reassures_until_its_owner_answers() {
+    let world = &mut world();
+    let advice = |world: &World| advice(world, &Sightings::new()).concat();
+    change(world, REPOSITORY, "far", json!({"spec": {"url": "s3://backups"}}));
+    let metadata = json!({"creationTimestamp": at(200), "annotations": {EMPTIED: at(200)}});
+    change(world, CLAIM, "data-db-1", json!({"metadata": metadata}));
+    assert!(advice(world).starts_with("`stead backups sts/db -n default` shows"));
+
+    back_up(world, "before", 100, Some("far"));
+    back_up(world, "after", 300, Some("far"));
+    assert_eq!(
+        advice(world),
+        "`stead restore sts/db -n default --before 1970-01-01T00:03:20Z` goes back to a backup, with the other \
+         replicas, which may have newer data; if the other replicas have filled it, run `kubectl -n default annotate \
+         --overwrite pvc data-db-1 stead.local/may-start-empty=true`"
+    );
+    assert_eq!(outcomes(world)[2..], [Depends; 3]);
+    assert_eq!(set(world).verdicts[3].as_of, None);
+    assert_eq!(Vec::from_iter(set(world).steps.iter().map(|step| &step.command)), ["stead backups sts/db -n default"]);
+
+    let claim = json!({"namespace": "default", "name": "data-db-1", "uid": "deleted"});
+    let spec = json!({"persistentVolumeReclaimPolicy": "Retain", "claimRef": claim});
+    change(world, VOLUME, "old", json!({"spec": spec, "status": {"phase": "Released"}}));
+    assert!(advice(world).starts_with("`stead volume adopt old`"));
+
+    change(world, CLAIM, "data-db-1", json!({"metadata": {"annotations": {MAY_START_EMPTY: "true"}}}));
+    assert_eq!(advice(world), "");
+    assert_eq!(outcomes(world)[2..], [FromCopy; 3]);
+}
+
+#[test]
+fn a_repository_shows_a_reinstallation_only_by_the_backups_of_this_cluster() {
+    let world = &mut world();
+    for name in ["data-db-0", "data-db-1"] {
+        change(world, CLAIM, name, json!({"metadata": {"creationTimestamp": at(200)}}));
+    }
+    let with_backup = |cluster: &str, second| {
+        let backup = Backup {
+            cluster: Identity { id: cluster.into(), ..Identity::default() },
+            claims: ["default/data-db-0", "default/data-db-1"].map(|name| (name.into(), at(1))).into(),
+            ..Backup::new(1, "old", "", at(second))
+        };
+        let sighting = Sighting { backups: Some([backup].into()), ..Sighting::default() };
+        advice(world, &[("far".into(), sighting)].into()).concat()
+    };
+    assert!(
+        with_backup("", 100).contains(
+            "if you meant to start over, run `kubectl -n default annotate --overwrite pvc data-db-0 data-db-1 "
+        )
+    );
+    assert_eq!(with_backup("", 300), "");
+    assert_eq!(with_backup("stranger", 100), "");
+}

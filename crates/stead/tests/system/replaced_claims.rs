@@ -1,0 +1,102 @@
+//! A claim is deleted and made anew, so that its database starts empty while backups go on.
+
+use std::io::{Read, Write};
+use std::net::TcpListener;
+
+use serde_json::json;
+
+use crate::cluster::Cluster;
+use crate::plans::{await_next_second, refused};
+use crate::sets;
+
+fn install(cluster: &Cluster) {
+    let mut set = sets::manifest(cluster, "db", &[]);
+    set["metadata"]["namespace"] = json!("shop");
+    set["spec"]["replicas"] = json!(2);
+    cluster.kubectl("create namespace shop").ok();
+    cluster.kubectl("-n shop create service clusterip db --clusterip None").ok();
+    cluster.apply(&set.to_string());
+    cluster.wait("sts/db -n shop", "condition=RolloutComplete");
+}
+
+/// A cluster whose set has a file `orders`, and a backup of it.
+fn protected(name: &str) -> Cluster {
+    let cluster = sets::cluster(name, 1);
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    install(&cluster);
+    cluster.kubectl("-n shop exec db-0 -- touch /data/orders").ok();
+    cluster.stead("backup sts/db -n shop --to disk").ok();
+    await_next_second(&cluster);
+    cluster
+}
+
+/// The command that begins so, in the problem for which `stead status --check` fails.
+#[track_caller]
+fn advice(cluster: &Cluster, start: &str) -> String {
+    let status = cluster.stead("status --check");
+    let problem = status.out.lines().find(|line| line.starts_with("problem") && line.contains("made anew"));
+    assert!(status.code == 1 && problem.is_some(), "{status}");
+    problem.unwrap().split('`').find(|text| text.starts_with(start)).expect(&status.out).to_owned()
+}
+
+#[test]
+fn an_emptied_member_is_a_problem_until_its_owner_accepts_it() {
+    let cluster = &protected("emptied-member");
+    cluster.kubectl("-n shop delete pvc data-db-0 --wait=false").ok();
+    let status = cluster.stead("status --check");
+    assert!(status.code == 1 && status.out.contains("is being deleted, but pod db-0 still uses it"), "{status}");
+    cluster.kubectl("-n shop delete pod db-0").ok();
+    cluster.eventually("kubectl -n shop exec db-0 -- touch /data/copied");
+    cluster.wait("pod/db-0 -n shop", "condition=Ready");
+    cluster.stead("backup sts/db -n shop --to disk").ok();
+    cluster.stead("backup sts/db -n shop").ok();
+
+    let accept = advice(cluster, "kubectl");
+    assert!(cluster.stead("why sts/db -n shop").out.contains(&accept));
+    cluster.stead("status").says("shop/db survives a restart; ");
+    assert!(refused(cluster, "restore sts/db -n shop --yes").contains("claim shop/data-db-0 may be EMPTY in backup"));
+
+    cluster.sh(&accept).ok();
+    cluster.stead("status --check").says("shop/db survives a restart, a mistaken delete (loses");
+    cluster.stead("restore sts/db -n shop --yes").ok();
+    cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/copied");
+}
+
+#[test]
+fn a_reinstalled_application_gets_its_old_data_back_after_a_backup_of_the_new() {
+    let cluster = &protected("reinstalled");
+    cluster.kubectl("delete namespace shop").ok();
+    install(cluster);
+    cluster.stead("backup sts/db -n shop --to disk").ok();
+
+    // Nobody has asked for the status, and only the repository knows the earlier claims.
+    let receiver = TcpListener::bind("127.0.0.1:0").unwrap();
+    cluster.stead(&format!("alerts set --webhook http://{} --after 1s", receiver.local_addr().unwrap())).ok();
+    let received = cluster.dir.join("received");
+    std::thread::spawn(move || {
+        let (mut connection, _) = receiver.accept().unwrap();
+        connection.write_all(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n").unwrap();
+        let mut request = Vec::new();
+        let _ = connection.read_to_end(&mut request);
+        std::fs::write(received, request).unwrap();
+    });
+    cluster.eventually("grep -q 'claims data-db-0, data-db-1 were made anew' received");
+    cluster.stead("alerts set --webhook none").ok();
+
+    refused(cluster, "restore sts/db -n shop --yes");
+    refused(cluster, "restore ns/shop --yes");
+    cluster.sh(&format!("{} --yes --data-dir data", advice(cluster, "stead restore"))).ok();
+    cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/orders");
+    cluster.eventually("stead status --check --data-dir data");
+}
+
+#[test]
+fn a_member_that_returns_with_a_scale_up_is_no_problem() {
+    let cluster = &protected("scaled-up");
+    cluster.sh("kubectl -n shop scale sts db --replicas 1 && kubectl -n shop delete pvc data-db-1").ok();
+    cluster.kubectl("-n shop scale sts db --replicas 2").ok();
+    cluster.eventually("kubectl -n shop wait pod/db-1 --for condition=Ready");
+    cluster.stead("backup sts/db -n shop --to disk").ok();
+    cluster.stead("status --check").ok();
+    cluster.stead("restore sts/db -n shop --yes").ok();
+}
