@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::hook::HookServer;
+use crate::plans::{agree, refused};
 use crate::sets;
 
 fn pod(volumes: Value) -> Value {
@@ -76,7 +77,7 @@ fn the_backup_of_a_claim_counts_as_one_of_its_replica() {
     write(cluster, "db-1", "midnight");
     cluster.stead("backup pvc/data-db-1 -n shop --to disk").ok();
     write(cluster, "db-1", "later");
-    cluster.stead("restore pvc/data-db-1 -n shop --yes").says("the other replicas");
+    assert!(agree(cluster, "restore pvc/data-db-1 -n shop --yes").contains("the other replicas"));
     has(cluster, "db-1", "midnight");
     cluster.kubectl("delete namespace shop").ok();
     cluster
@@ -202,7 +203,8 @@ fn a_restore_after_an_interrupted_one_says_what_that_has_left() {
     // This is what a kill leaves of a restore with --no-undo.
     cluster.kubectl("annotate pv --all stead.local/restoring= stead.local/restore-command=first").ok();
 
-    let partial = cluster.stead("restore sts/db -n shop --backup one --yes 2>&1");
+    let plan = refused(cluster, "restore sts/db -n shop --backup one --yes");
+    let partial = cluster.sh(&format!("{} 2>&1", plan.lines().last().unwrap()));
     assert_eq!(partial.code, 1, "{partial}");
     let said = partial.out;
     for words in [

@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use crate::plans::{agree, refused};
 use crate::sets;
 
 #[test]
@@ -57,7 +58,7 @@ fn one_member_is_restored_and_emptied_while_the_others_serve() {
     let before = others();
     cluster.stead("backup sts/db").ok();
     cluster.kubectl("exec db-2 -- touch /data/damage").ok();
-    cluster.stead("restore pvc/data-db-2 --yes").ok();
+    assert!(agree(cluster, "restore pvc/data-db-2 --yes").contains("can damage those that keep newer data"));
     cluster.eventually("kubectl exec db-2 -- test ! -e /data/damage");
     assert!(!cluster.stead("status").out.contains("made anew"));
 
@@ -70,6 +71,24 @@ fn one_member_is_restored_and_emptied_while_the_others_serve() {
     cluster.sh("! kubectl get events | grep 'db-[34] starts on an empty'").ok();
     cluster.kubectl("scale sts db --replicas 0").ok();
     assert!(cluster.stead("backup sts/db").fails().contains("is scaled to 0"));
+}
+
+#[test]
+fn a_replica_goes_back_alone_only_by_the_id_of_the_plan() {
+    let cluster = &sets::cluster("old-primary", 1);
+    let mut set = sets::manifest(cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(2);
+    sets::roll_out(cluster, &set);
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    cluster.stead("backup sts/db --to disk").ok();
+    let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    cluster.sh("kubectl scale sts db --replicas 0 && kubectl wait pod/db-0 pod/db-1 --for delete").ok();
+    let why = "because a replica with old data can damage";
+    assert!(refused(cluster, "restore pvc/data-db-0 --yes").contains(why));
+
+    cluster.sh(&format!("rm -r data/nodes/node-0/volumes/{volume} && kubectl scale sts db --replicas 2")).ok();
+    cluster.eventually("stead recover --dry-run --data-dir data | grep 'restore claim'");
+    assert!(agree(cluster, "recover --yes").contains(why));
 }
 
 #[test]

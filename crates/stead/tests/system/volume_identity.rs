@@ -337,7 +337,7 @@ fn replicas_come_from_two_histories_only_by_the_id_of_the_plan() {
     cluster.stead("backup sts/db --to disk").ok();
     let first = cluster.value("setbackups", "{.items[0].metadata.name}");
     cluster.stead("backup sts/db --to disk").ok();
-    cluster.stead(&format!("restore pvc/data-db-1 -n default --backup {first} --yes")).says("the other replicas");
+    crate::plans::agree(cluster, &format!("restore pvc/data-db-1 -n default --backup {first} --yes"));
     let lost = cluster.value("pvc data-db-2", "{.spec.volumeName}");
     cluster.sh(&format!("stead down --data-dir data && rm -r data/nodes/node-0/volumes/{lost}")).ok();
     cluster.start("").ok();

@@ -12,7 +12,7 @@ use stead_recovery::findings::{Findings, Saved, Volume, VolumeKind};
 
 use super::objects::Objects;
 use crate::commands::catalog::entry::{Entry, Holder};
-use crate::commands::catalog::{Catalog, Query};
+use crate::commands::catalog::{Catalog, Query, RISK_TO_OTHER_REPLICAS};
 
 pub fn open(asked: &Recover, objects: &Objects, scratch: &Path) -> Result<Catalog> {
     let mut catalog = Catalog::new(Query {
@@ -91,6 +91,7 @@ pub fn choose(
     let is_plain = |volume: &&Volume| matches!(volume.kind, VolumeKind::Directory | VolumeKind::Replaced(_));
     let plain: BTreeSet<String> = volumes.iter().filter(is_plain).map(|volume| volume.claim.clone()).collect();
     let mut groups = BTreeSet::new();
+    let mut risk = catalog.risk(&chosen);
     for volume in volumes.iter_mut().filter(|volume| lost.contains(&volume.claim) && plain.contains(&volume.claim)) {
         let Some(source) = chosen.sources.get(&volume.claim) else { continue };
         volume.backup = Some(saved(catalog.entry_of(source.point)));
@@ -111,12 +112,13 @@ pub fn choose(
         if claims.iter().any(|(name, other)| {
             other.application == own.application && other.group != own.group && !other.is_spare && !lost.contains(name)
         }) {
+            risk.get_or_insert(RISK_TO_OTHER_REPLICAS);
             let application = own.whole().arguments();
             let of_pod = claims.iter().filter(|(_, claim)| claim.group == own.group);
             let names = Vec::from_iter(of_pod.map(|(name, _)| key_of(name).name.to_string())).join(" ");
             remarks.push(format!(
-                "the other replicas of {application} keep their data. If that is newer, the restored one may fail to catch up with them. \
-                 If they have all data and fill an empty member, run `kubectl -n {} delete pvc {names} --wait=false` and \
+                "the other replicas of {application} keep their data. The restored one may fail to catch up with them, \
+                 or DAMAGE their data if it leads. If they have all data and fill an empty member, run `kubectl -n {} delete pvc {names} --wait=false` and \
                  delete its pod instead; `stead restore {application}` takes all back",
                 own.application.namespace
             ));
@@ -129,7 +131,7 @@ pub fn choose(
     }
     remarks.dedup();
     found.remarks.extend(remarks);
-    found.risk = catalog.risk(&chosen);
+    found.risk = risk;
     Ok(())
 }
 

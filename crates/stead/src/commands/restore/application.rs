@@ -30,7 +30,7 @@ use super::part::Part;
 use super::{MANAGER, addresses, apart, arguments, creation, read_only};
 use crate::commands::catalog::assembly::Assembly;
 use crate::commands::catalog::entry::{Entry, Holder};
-use crate::commands::catalog::{Catalog, Query, RISK_OF_UNREADABLE, local, notes};
+use crate::commands::catalog::{Catalog, Query, RISK_OF_UNREADABLE, RISK_TO_OTHER_REPLICAS, local, notes};
 use crate::commands::{backups, missing};
 use crate::tell;
 use crate::terminal::confirm::{self, Consent};
@@ -261,8 +261,12 @@ impl<'a> Work<'a> {
     /// Whether another replica of the restored claim's application keeps today's data.
     fn leaves_other_replica(&self, restored: &Claim) -> bool {
         let catalog = self.assembly.catalog;
-        for (name, other) in &catalog.live {
-            if other.application != restored.application || !self.leaves_alone(name, other) {
+        let peers = || catalog.live.iter().filter(|(_, other)| other.application == restored.application);
+        // People scale a set to 0 for a restore, and then up again.
+        let is_stopped = peers().all(|(_, other)| other.is_spare);
+        for (name, other) in peers() {
+            let is_replica = !other.is_spare || is_stopped && other.is_left_by_scale_down(name);
+            if !is_replica || self.fills(name) {
                 continue;
             }
             // A claim that the replicas share is a group by itself.
@@ -272,6 +276,19 @@ impl<'a> Work<'a> {
             }
         }
         false
+    }
+
+    /// The applications of which some replicas go back in time, while others keep today's data.
+    fn partly_restored(&self) -> BTreeSet<&Target> {
+        let Assembly { catalog, plan, claims, .. } = &self.assembly;
+        let mut seen = BTreeSet::new();
+        let mut applications = BTreeSet::new();
+        for claim in plan.sources.keys().filter_map(|name| catalog.live.get(name).or(claims.get(name))) {
+            if seen.insert(&claim.application) && self.leaves_other_replica(claim) {
+                applications.insert(claim.whole());
+            }
+        }
+        applications
     }
 
     /// The applications whose claims get their data in place.
@@ -382,17 +399,13 @@ impl<'a> Work<'a> {
             let remark = "the interrupted restore has kept no undo, so today's files may be of DIFFERENT moments";
             self.remarks.push(remark.into());
         }
-        let mut applications = BTreeSet::new();
-        for claim in plan.sources.keys().filter_map(|claim| catalog.live.get(claim)) {
-            if applications.insert(&claim.application) && self.leaves_other_replica(claim) {
-                let whole = claim.whole().arguments();
-                self.remarks.push(format!(
-                    "the other replicas of {whole} keep today's data. If they follow this one, its older data can \
-                     DAMAGE theirs, and the undo does not have them: back them up first, or let one of them lead and \
-                     fill an empty member instead. To give up their data, let them copy this one anew and then back \
-                     up, or take all back with `stead restore {whole}`"
-                ));
-            }
+        for whole in Vec::from_iter(self.partly_restored().into_iter().map(Target::arguments)) {
+            self.remarks.push(format!(
+                "the other replicas of {whole} keep today's data. If they follow this one, its older data can DAMAGE \
+                 theirs, and the undo does not have them: back them up first, or let one of them lead and fill an \
+                 empty member instead. To give up their data, let them copy this one anew and then back up, or take \
+                 all back with `stead restore {whole}`"
+            ));
         }
         let own = catalog.query.own.clone().unwrap_or_default();
         if ![&own.id, &String::new()].into_iter().chain(&own.ancestors).any(|id| *id == catalog.cluster.id) {
@@ -407,8 +420,10 @@ impl<'a> Work<'a> {
             Some(RISK_OF_UNREADABLE)
         } else if self.outdated.iter().any(Outdated::forgets_leader) {
             Some("the restore point does not say which member led")
+        } else if let Some(risk) = catalog.risk(&self.assembly.plan) {
+            Some(risk)
         } else {
-            catalog.risk(&self.assembly.plan)
+            (!self.partly_restored().is_empty()).then_some(RISK_TO_OTHER_REPLICAS)
         }
     }
 
