@@ -84,8 +84,8 @@ pub async fn expire(context: &Context, access: &Access, new: &Backup) -> Result<
     };
     let of_series = backups.iter().filter(|backup| backup.series == new.series);
     let series: BTreeSet<String> = of_series.map(|backup| backup.id.clone()).collect();
-    let expired = expired(context, access, backups, policy, new);
-    mark_expired(context, &new.namespace, &series, &expired).await;
+    let mut expired = expired(context, access, backups, policy, new);
+    mark_expired(context, &new.namespace, &series, &mut expired).await;
     if expired.is_empty() {
         return Ok(());
     }
@@ -102,8 +102,9 @@ pub async fn expire(context: &Context, access: &Access, new: &Backup) -> Result<
     outcome
 }
 
-/// A pruning removes the backups long before it ends, and nothing may count on their SetBackups meanwhile.
-async fn mark_expired(context: &Context, namespace: &str, series: &BTreeSet<String>, expired: &[String]) {
+/// A pruning removes the backups long before it ends, and nothing may count on their SetBackups meanwhile. One that
+/// cannot be marked stays until the next pruning.
+async fn mark_expired(context: &Context, namespace: &str, series: &BTreeSet<String>, expired: &mut Vec<String>) {
     let objects = Vec::from_iter(context.objects().list(SET_BACKUP, namespace).cloned());
     for object in objects {
         let Some(id) = id_of(&object).filter(|id| series.contains(id)) else { continue };
@@ -111,8 +112,9 @@ async fn mark_expired(context: &Context, namespace: &str, series: &BTreeSet<Stri
         let mark = expired.contains(&id).then_some("true");
         if object.meta.annotation(EXPIRED) != mark {
             let change = json!({"metadata": {"uid": object.meta.uid, "annotations": {EXPIRED: mark}}});
-            // Its owner may have deleted it.
-            let _ = context.write(crate::subject::patch(&object.key, "", change)).await;
+            if context.write(crate::subject::patch(&object.key, "", change)).await.is_err() {
+                expired.retain(|other| *other != id);
+            }
         }
     }
 }
