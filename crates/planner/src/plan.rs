@@ -23,6 +23,7 @@ use crate::target::{SET, Target};
 
 /// A plan names the last backup of so many earlier claims with one name.
 const EARLIER_CLAIMS_NAMED_MAX: usize = 3;
+const CLAIMS_NAMED_MAX: usize = 4;
 
 #[derive(Debug, Default)]
 pub struct Plan<'a> {
@@ -109,6 +110,13 @@ impl fmt::Display for PassedOver<'_> {
         let PassedOver { point, application, why } = self;
         let age = if *why == Doubt::OfEarlierClaim { "older" } else { "newer" };
         write!(f, "{} also has the {age} {point} of {:.0}, {why}", application.arguments(), point.time)?;
+        if matches!(why, Doubt::LacksReplicas | Doubt::LacksClaimOfPod) {
+            if point.is_fragment {
+                write!(f, " (it has only {})", first_names(point.held.keys()))?;
+            } else if !point.lacking.is_empty() {
+                write!(f, " ({})", first_names(point.lacking.iter()))?;
+            }
+        }
         // Only its own name finds the backup of a claim.
         let target = if point.is_backup_of_claim() { &point.scope } else { application };
         match point.any_damage().filter(|_| matches!(why, Doubt::Damaged | Doubt::LacksReplicas)) {
@@ -116,6 +124,12 @@ impl fmt::Display for PassedOver<'_> {
             None => write!(f, "; `stead restore {} --backup {}` takes that", target.arguments(), point.id),
         }
     }
+}
+
+fn first_names<'a>(claims: impl ExactSizeIterator<Item = &'a String>) -> String {
+    let more = claims.len().saturating_sub(CLAIMS_NAMED_MAX);
+    let names = Vec::from_iter(claims.take(CLAIMS_NAMED_MAX).map(String::as_str)).join(", ");
+    if more == 0 { names } else { format!("{names} and {more} more") }
 }
 
 impl fmt::Display for Split<'_> {

@@ -58,6 +58,15 @@ fn a_whole_application_comes_from_one_point_and_a_replica_from_its_newest() {
 }
 
 #[test]
+fn a_point_that_is_passed_over_names_what_it_lacks() {
+    let points = [point(1, ALL), point(2, "data-0 wal-0"), Point { is_fragment: true, ..point(3, "data-0 wal-0") }];
+    let plan = plan(&Vec::from_iter(&points), &claims("db", ALL), &|_| true);
+    let said = Vec::from_iter(plan.passed_over.iter().map(ToString::to_string));
+    assert!(said[0].contains("lacks other volumes (it has only data-0, wal-0);"), "{said:?}");
+    assert!(said[1].contains("lacks other volumes (data-1, wal-1);"), "{said:?}");
+}
+
+#[test]
 fn a_replica_that_stays_needs_no_backup_to_free_the_others_from_one_point() {
     let points = [point(1, ALL), point(2, "data-0 wal-0")];
     let three = claims("db", &format!("{ALL} data-2 wal-2"));

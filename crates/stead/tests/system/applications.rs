@@ -82,7 +82,7 @@ fn the_backup_of_a_claim_counts_as_one_of_its_replica() {
     cluster.kubectl("delete namespace shop").ok();
     cluster
         .stead("restore ns/shop --yes")
-        .says("which lacks other volumes; `stead restore pvc/data-db-1 -n shop --backup");
+        .says("(it has only shop/data-db-1, shop/wal-db-1); `stead restore pvc/data-db-1 -n shop --backup");
     has(cluster, "db-1", "morning");
 }
 

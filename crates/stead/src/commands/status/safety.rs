@@ -9,7 +9,7 @@ pub fn lines(all: &[Subject], shown_max: usize) -> Vec<String> {
     let now = stead_io::clock::now();
     let mut lines = Vec::new();
     for subject in all.iter().take(shown_max) {
-        lines.push(format!("safety    {}/{} {}", subject.namespace, subject.name, survival(&subject.verdicts, now)));
+        lines.push(format!("safety    {}/{} {}", subject.namespace, subject.name, survival(subject, now)));
         let details: Vec<String> = [proof(subject, now), fullest(subject, now)].into_iter().flatten().collect();
         if !details.is_empty() {
             lines.push(format!("          {}", details.join("; ")));
@@ -27,7 +27,7 @@ pub fn lines(all: &[Subject], shown_max: usize) -> Vec<String> {
     lines
 }
 
-fn survival(verdicts: &[Verdict], now: Timestamp) -> String {
+fn survival(subject: &Subject, now: Timestamp) -> String {
     let mut parts = Vec::new();
     for (lead, outcomes) in [
         ("survives", &[Outcome::Whole, Outcome::FromCopy][..]),
@@ -35,8 +35,8 @@ fn survival(verdicts: &[Verdict], now: Timestamp) -> String {
         ("may survive", &[Outcome::Depends]),
         ("does not survive", &[Outcome::Lost]),
     ] {
-        let own = verdicts.iter().filter(|verdict| outcomes.contains(&verdict.outcome));
-        let hazards: Vec<String> = own.map(|verdict| hazard(verdict, now)).collect();
+        let own = subject.verdicts.iter().filter(|verdict| outcomes.contains(&verdict.outcome));
+        let hazards: Vec<String> = own.map(|verdict| hazard(subject, verdict, now)).collect();
         if !hazards.is_empty() {
             parts.push(format!("{lead} {}", hazards.join(", ")));
         }
@@ -44,8 +44,20 @@ fn survival(verdicts: &[Verdict], now: Timestamp) -> String {
     parts.join("; ")
 }
 
-fn hazard(verdict: &Verdict, now: Timestamp) -> String {
-    let mut remarks = Vec::from_iter(verdict.as_of.map(|time| format!("loses {}", span(now.duration_since(time)))));
+/// Names the claims with the set's bad outcome, if others have a better one.
+fn worst_claims(subject: &Subject, worst: &Verdict) -> Option<String> {
+    let is_as_bad = |verdict: &Verdict| verdict.hazard == worst.hazard && verdict.outcome == worst.outcome;
+    let claims = Vec::from_iter(subject.claims.iter().filter(|claim| claim.verdicts.iter().any(is_as_bad)));
+    match claims[..] {
+        _ if worst.outcome >= Outcome::FromCopy || claims.len() == subject.claims.len() => None,
+        [only] => Some(format!("for {}", only.name)),
+        _ => Some(format!("for {} of {} claims", claims.len(), subject.claims.len())),
+    }
+}
+
+fn hazard(subject: &Subject, verdict: &Verdict, now: Timestamp) -> String {
+    let mut remarks = Vec::from_iter(worst_claims(subject, verdict));
+    remarks.extend(verdict.as_of.map(|time| format!("loses {}", span(now.duration_since(time)))));
     if verdict.outcome == Outcome::Depends {
         remarks.push(verdict.why.clone());
     }
