@@ -313,6 +313,14 @@ fn a_restore_notices_that_its_set_has_grown_or_gone_meanwhile() {
     assert!(refusal.contains("no file was replaced: claim shop/data-db-2 has joined sts/db"), "{refusal}");
     has(cluster, "db-0", "morning");
 
+    let refusal = refusal_during(&|| {
+        cluster.sh(&format!("kill -9 {0}; while [ -e /proc/{0}/exe ]; do sleep 0.1; done", cluster.pid())).ok();
+        cluster.start("").ok();
+    });
+    assert!(refusal.contains("the server has stopped during the restore"), "{refusal}");
+    cluster.stead("restore sts/db -n shop --yes").says("the pods still wait");
+    has(cluster, "db-0", "morning");
+
     let refusal = refusal_during(&|| drop(cluster.kubectl("-n shop delete sts db").ok()));
     assert!(refusal.contains("sts/db was deleted during the restore"), "{refusal}");
     cluster.stead("restore sts/db -n shop --yes").says("create sts/db");

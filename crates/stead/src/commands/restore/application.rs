@@ -32,8 +32,8 @@ use crate::commands::catalog::assembly::Assembly;
 use crate::commands::catalog::entry::{Entry, Holder};
 use crate::commands::catalog::{Catalog, Query, RISK_OF_UNREADABLE, RISK_TO_OTHER_REPLICAS, local, notes};
 use crate::commands::{backups, missing};
-use crate::tell;
 use crate::terminal::confirm::{self, Consent};
+use crate::{complain, tell};
 
 pub fn run(asked: &Restore, target: Target) -> Result<()> {
     let client = Client::new(&asked.cluster.data_dir);
@@ -57,7 +57,22 @@ pub fn run(asked: &Restore, target: Target) -> Result<()> {
     let work = Work::plan(client, &catalog, asked)?;
     shown.in_place.require_first(&catalog.live).context("nothing was changed")?;
     ensure!(work.steps == shown.steps, "the plan has changed meanwhile, so nothing was changed; run this again");
-    work.perform(client, &mut directories)?;
+    // A kill after the last step must not leave the user without this name.
+    if let Some(undo) = work.in_place.undo.as_ref().filter(|_| work.in_place.replaces_any_files()) {
+        complain!("today's files go into the undo {undo}");
+    }
+    let server = client.status()?.pid;
+    if let Err(error) = work.perform(client, &mut directories) {
+        if client.status().is_ok_and(|status| status.pid == server) {
+            return Err(error);
+        }
+        bail!(
+            "the server has stopped during the restore, and the pods may wait for its end. Start the server with \
+             `stead up{}` if it is down, and run `{}` again",
+            profile::place(client.data_dir),
+            command(asked, &catalog.query, None)
+        );
+    }
     notes::spread(client, asked.credentials.as_deref())?;
     let place = profile::place(client.data_dir);
     let left_out = Vec::from_iter(work.claims_left_out()).join(", ");
