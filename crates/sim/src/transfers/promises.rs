@@ -3,19 +3,21 @@
 //! A database with two claims in each pod has schedules of both kinds. Its user scales it, reinstalls it, moves its
 //! volumes, takes it back in time, has drills fail and deletes SetBackups, whose data stays in the repository. Every
 //! few seconds the check reads the promises from the objects, plans each loss from the repository alone as the commands
-//! do, and counts the rows that the plan would bring back.
+//! do, and counts the rows that the plan would bring back. After a reinstallation, nothing is promised until the user
+//! has accepted the new claims.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use stead_api::{PatchType, Verb};
-use stead_control::names::{POD, SET_BACKUP, STATEFUL_SET};
+use stead_control::names::{CLAIM, POD, SET_BACKUP, STATEFUL_SET};
 use stead_json::{Value, json};
 use stead_planner::claims::{Claims, KINDS, claims_in, key_of};
 use stead_planner::history::{Histories, History, RESTORED, Restore};
 use stead_planner::plan::{Plan, claims_of, plan};
 use stead_planner::point::Point;
+use stead_planner::replacements::MAY_START_EMPTY;
 use stead_planner::target::Target;
-use stead_safety::{Hazard, Outcome};
+use stead_safety::{Hazard, Outcome, Sighting, Sightings};
 use stead_transfer::saved::volume_key;
 
 use super::events::{BACKUPS, MOVES, REPOSITORIES};
@@ -26,6 +28,7 @@ use super::{Checked, MACHINES, Sabotage, TURNS, World};
 const SETS: &str = "/apis/apps/v1/namespaces/default/statefulsets";
 const SECONDS: usize = 300;
 const CHECK_EVERY_SECONDS: usize = 5;
+const ACCEPT_EVERY_SECONDS: usize = 60;
 
 struct Run {
     world: World,
@@ -133,6 +136,21 @@ impl Run {
         };
     }
 
+    fn accept_new_claims(&mut self) {
+        for question in stead_safety::replacements::questions(&self.world.objects(), "default", &self.sightings()) {
+            for name in question.claims {
+                let path = format!("/api/v1/namespaces/default/persistentvolumeclaims/{name}");
+                let patch = json!({"metadata": {"annotations": {MAY_START_EMPTY: "true"}}});
+                self.world.administer(Verb::Patch(PatchType::Merge), &path, patch);
+            }
+        }
+    }
+
+    fn sightings(&self) -> Sightings {
+        let backups = self.world.repository.committed.values().map(|one| one.backup.clone()).collect();
+        [("main".into(), Sighting { backups: Some(backups), ..Sighting::default() })].into()
+    }
+
     fn delete_single_backup(&mut self) -> Option<()> {
         let objects = self.world.objects();
         let backup = objects.list(SET_BACKUP, "default").find(|backup| !backup.key.name.starts_with("often"))?;
@@ -174,6 +192,9 @@ impl Run {
 
     fn pass(&mut self, second: usize) -> Checked {
         self.act(&format!("x{second}"));
+        if second.is_multiple_of(ACCEPT_EVERY_SECONDS) {
+            self.accept_new_claims();
+        }
         for _ in 0..TURNS {
             self.world.advance()?;
             self.write_rows();
@@ -261,7 +282,35 @@ impl Run {
             }
             self.check_lost_disk(&plan(points, &live, &|other| other == name), name)?;
         }
+        self.check_replacement(&plan(points, &live, &|_| true))?;
         self.check_retention()
+    }
+
+    /// Judges by the rows alone whether the first replica has started anew.
+    fn check_replacement(&self, chosen: &Plan) -> Checked {
+        let name = "default/data-db-0";
+        let objects = self.world.objects();
+        let Some(claim) = objects.find(CLAIM, "default", "data-db-0") else { return Ok(()) };
+        let Some(first_row) = self.rows.get(&self.volume_of(name)).and_then(|rows| rows.first()) else { return Ok(()) };
+        let mut saved = self
+            .world
+            .repository
+            .committed
+            .values()
+            .filter_map(|one| one.members.get(one.saved.volume_of(name)?.member.as_ref()?)?.first());
+        let is_answered = [RESTORED, MAY_START_EMPTY].iter().any(|key| claim.meta.annotation(key).is_some());
+        if is_answered || !saved.any(|row| row < first_row) {
+            return Ok(());
+        }
+        if chosen.sources.contains_key(name) && !chosen.replacements.contains(name) {
+            return Err(format!("Promised: a restore takes {name} unasked, although that has started anew"));
+        }
+        let subjects = stead_safety::assess(&objects, "default", &self.sightings(), self.world.now, &|_| None);
+        let own = subjects.iter().flat_map(|subject| &subject.claims).filter(|claim| claim.name == "data-db-0");
+        match own.flat_map(|claim| &claim.verdicts).find(|verdict| verdict.outcome == Outcome::FromCopy) {
+            Some(verdict) => Err(format!("Promised: {name} has started anew, and counts on {}", verdict.why)),
+            None => Ok(()),
+        }
     }
 
     fn restored(&self, chosen: &Plan, claim: &str) -> Option<&Data> {
