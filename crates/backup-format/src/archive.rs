@@ -71,6 +71,12 @@ pub struct Archive {
 impl Archive {
     /// Reads up to the first volume. `rest`: where to unpack objects, keys and settings.
     pub fn open(file: &Path, namespace: Option<&str>, rest: Option<&Path>) -> Result<Archive> {
+        ensure!(
+            !file.is_dir(),
+            "{} is a directory; name an archive in it, or a repository as local:{}",
+            file.display(),
+            std::path::absolute(file)?.display()
+        );
         let open = || -> Result<Archive> {
             let mut reader =
                 if file == Path::new("-") { Reader::new(io::stdin().lock())? } else { Reader::new(File::open(file)?)? };

@@ -390,6 +390,9 @@ fn a_set_goes_back_in_time_and_forth_again() {
     cluster.apply(&set.to_string());
     write(cluster, "db-0", "morning");
     assert!(cluster.stead("restore sts/db -n shop --yes").fails().contains("no backup has data of sts/db"));
+    cluster.sh("mkdir all.tar").ok();
+    assert!(cluster.stead("restore all.tar -n shop").fails().contains("all.tar is a directory; name an archive"));
+    assert!(cluster.stead("restore sts/db -n shop --from all.tar").fails().contains("a directory without any archive"));
     cluster.stead("backup sts/db -n shop").ok();
     cluster.kubectl("taint nodes --all full:NoSchedule").ok();
     let stale = cluster.stead("restore sts/db -n shop --dry-run").says("pod db-0 cannot start again on node");

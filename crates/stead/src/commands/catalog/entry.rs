@@ -216,6 +216,8 @@ pub fn archives_at(place: &Path) -> Result<Vec<Entry>> {
             entries.push(archive(&file)?);
         }
     }
+    // Passing over it would take an older backup without a word.
+    ensure!(!entries.is_empty(), "{} is a directory without any archive; is its disk mounted?", place.display());
     Ok(entries)
 }
 
