@@ -197,6 +197,12 @@ impl Search<'_> {
                 let pod = Key::new(POD, &set.namespace, &format!("{}-{ordinal}", set.name));
                 let is_used = wanted.iter().any(|range| range.contains(&ordinal)) || self.objects.contains_key(&pod);
                 self.add(claim, set, Some(group(ordinal)), !is_used);
+                if spec["persistentVolumeClaimRetentionPolicy"]["whenScaled"] == "Delete"
+                    && let Some(found) = self.found.get_mut(&name_of(claim))
+                    && found.beginning == Beginning::Unknown
+                {
+                    found.beginning = Beginning::OfElasticSet;
+                }
             }
         }
         // A claim that several replicas share cannot go back in time with one of them.

@@ -21,6 +21,8 @@ pub enum Beginning {
     /// Only a backup can show that another claim had its name.
     #[default]
     Unknown,
+    /// The same, but its set deletes the claims of each member that a scale-down removes.
+    OfElasticSet,
     /// Its set has created it empty, in the place of a deleted claim.
     Emptied,
     /// Its owner has named a source for it, or has accepted that it had none.
@@ -45,19 +47,24 @@ impl Beginning {
 pub fn in_question<'a>(claims: &'a Claims, has_earlier_backup: &dyn Fn(&str) -> bool) -> BTreeSet<&'a str> {
     let mut open = BTreeSet::new();
     for (name, claim) in claims.iter().filter(|(_, claim)| !claim.is_spare && claim.history.is_empty()) {
-        if claim.beginning == Beginning::Emptied || claim.beginning == Beginning::Unknown && has_earlier_backup(name) {
+        let is_open = match claim.beginning {
+            Beginning::Unknown | Beginning::OfElasticSet => has_earlier_backup(name),
+            Beginning::Emptied => true,
+            Beginning::Intended => false,
+        };
+        if is_open {
             open.insert(name.as_str());
         }
     }
     if open.is_empty() {
         return open;
     }
-    // A scale-up reuses the names of members that a scale-down has removed, while the first member keeps its data.
+    // Such a set is meant to lose members and to get them back, but not its first one, as with a scale-down to 0.
     let first_members = first_members(claims);
     let open_members = BTreeSet::from_iter(open.iter().map(|name| claims[*name].group.as_str()));
     let has_joined = |name: &str, claim: &Claim| {
         let first = first_members.get(&claim.application).filter(|_| is_of_member(name, claim));
-        claim.beginning == Beginning::Unknown && first.is_some_and(|first| !open_members.contains(first))
+        claim.beginning == Beginning::OfElasticSet && first.is_some_and(|first| !open_members.contains(first))
     };
     open.retain(|name| !has_joined(name, &claims[*name]));
     open
@@ -89,8 +96,8 @@ mod tests {
     use super::*;
     use crate::history::{History, Restore};
 
-    fn members(kind: &str) -> Claims {
-        let application = Target::new(kind, "shop", "db");
+    fn members() -> Claims {
+        let application = Target::new(SET, "shop", "db");
         let claim =
             |ordinal| Claim { application: application.clone(), group: format!("db-{ordinal}"), ..Claim::default() };
         [9, 10].map(|ordinal| (format!("data-{ordinal}"), claim(ordinal))).into()
@@ -101,19 +108,21 @@ mod tests {
     }
 
     #[test]
-    fn a_reinstallation_is_in_question_and_a_scale_up_is_not() {
-        assert!(open(&members("sts"), "").is_empty());
-        assert_eq!(open(&members("sts"), "data-9 data-10"), ["data-10", "data-9"]);
-        assert_eq!(open(&members("sts"), "data-9"), ["data-9"]);
-        assert!(open(&members("sts"), "data-10").is_empty());
-        assert_eq!(open(&members("cluster"), "data-10"), ["data-10"]);
+    fn only_a_set_that_deletes_claims_itself_gets_members_back_unasked() {
+        let mut claims = members();
+        assert!(open(&claims, "").is_empty());
+        assert_eq!(open(&claims, "data-10"), ["data-10"]);
+        claims.values_mut().for_each(|claim| claim.beginning = Beginning::OfElasticSet);
+        assert!(open(&claims, "data-10").is_empty());
+        assert_eq!(open(&claims, "data-9"), ["data-9"]);
+        assert_eq!(open(&claims, "data-9 data-10"), ["data-10", "data-9"]);
     }
 
     #[test]
     fn a_claim_that_its_set_has_emptied_is_in_question_until_its_owner_answers() {
-        let emptied = Claim { beginning: Beginning::Emptied, ..members("sts")["data-10"].clone() };
+        let emptied = Claim { beginning: Beginning::Emptied, ..members()["data-10"].clone() };
         let is_open = |claim: Claim| {
-            let mut claims = members("sts");
+            let mut claims = members();
             claims.insert("data-10".into(), claim);
             open(&claims, "") == ["data-10"]
         };

@@ -91,12 +91,17 @@ fn a_reinstalled_application_gets_its_old_data_back_after_a_backup_of_the_new() 
 }
 
 #[test]
-fn a_member_that_returns_with_a_scale_up_is_no_problem() {
+fn a_member_may_return_empty_from_a_scale_down_only_by_the_policy_of_its_set() {
     let cluster = &protected("scaled-up");
-    cluster.sh("kubectl -n shop scale sts db --replicas 1 && kubectl -n shop delete pvc data-db-1").ok();
+    cluster.sh("kubectl -n shop scale sts db --replicas 0 && kubectl -n shop delete pvc data-db-1").ok();
     cluster.kubectl("-n shop scale sts db --replicas 2").ok();
     cluster.eventually("kubectl -n shop wait pod/db-1 --for condition=Ready");
     cluster.stead("backup sts/db -n shop --to disk").ok();
+    assert!(advice(cluster, "kubectl").contains(" pvc data-db-1 "));
+    refused(cluster, "restore sts/db -n shop --yes");
+
+    let policy = json!({"spec": {"persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"}}});
+    cluster.kubectl(&format!("-n shop patch sts db -p '{policy}'")).ok();
     cluster.stead("status --check").ok();
     cluster.stead("restore sts/db -n shop --yes").ok();
 }
