@@ -57,7 +57,7 @@ const RULES: &[(&str, &[Rule])] = &[
             hooks::requested_by_controller,
         ],
     ),
-    ("persistentvolumeclaims", &[volume::default_class, volume::resize, volume::follow_pod]),
+    ("persistentvolumeclaims", &[volume::default_class, volume::resize, volume::follow_pod, volume::may_start_empty]),
     ("persistentvolumes", &[volume::moved_by_controller]),
     ("setbackups.stead.local", &[backup::rights_to_copy, backup::forget_drill_request]),
     ("setrestores.stead.local", &[backup::rights_to_copy]),

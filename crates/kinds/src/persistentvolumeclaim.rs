@@ -14,6 +14,11 @@ use crate::pod_spec::defaults::default_claim_spec;
 use crate::validation::{NOT_NEGATIVE, Path, label_selector, list, name, one_of, quantity, semantically_equal, text};
 use crate::{Behavior, Column, Hooks, Kind, Subresource};
 
+/// With the value `true`: the claim needs nothing of an earlier claim with its name.
+pub const MAY_START_EMPTY: &str = "stead.local/may-start-empty";
+/// When the claim has got [`MAY_START_EMPTY`], if that was after its creation.
+pub const ACCEPTED_AT: &str = "stead.local/accepted-at";
+
 pub const PERSISTENTVOLUMECLAIM: Kind = Kind {
     short: &["pvc"],
     subresources: &[Subresource::Status],

@@ -192,14 +192,14 @@ pub fn plan<'a>(points: &[&'a Point], claims: &Claims, is_wanted: &dyn Fn(&str) 
             holders.entry(claim).or_default().push(point);
         }
     }
-    let has_earlier_backup = |name: &str| {
-        let is_earlier = |point: &&Point| {
-            point.form == Form::Backup && !point.is_damaged_for(name) && !claims[name].existed_at(point.time)
-        };
-        holders.get(name).is_some_and(|points| points.iter().any(is_earlier))
-    };
-    let mut in_question = replacements::in_question(claims, &has_earlier_backup);
-    in_question.retain(|name| has_earlier_backup(name));
+    let mut with_earlier_backup = BTreeSet::new();
+    for (name, claim) in claims {
+        let is_earlier =
+            |point: &&Point| point.form == Form::Backup && !point.is_damaged_for(name) && !claim.existed_at(point.time);
+        if holders.get(name.as_str()).is_some_and(|points| points.iter().any(is_earlier)) {
+            with_earlier_backup.insert(name.as_str());
+        }
+    }
     let mut applications: BTreeMap<&Target, BTreeMap<&str, Vec<Member>>> = BTreeMap::new();
     for (name, claim) in claims {
         let holders = holders.remove(name.as_str()).unwrap_or_default();
@@ -222,8 +222,14 @@ pub fn plan<'a>(points: &[&'a Point], claims: &Claims, is_wanted: &dyn Fn(&str) 
         plan.add_split(groups, &together);
         plan.doubt_what_peers_gave_up(groups);
     }
-    in_question.retain(|name| plan.sources.contains_key(*name));
-    plan.replacements = in_question.into_iter().map(str::to_owned).collect();
+    let in_question = replacements::in_question(claims, &|name| with_earlier_backup.contains(name));
+    for name in &with_earlier_backup {
+        if let Some(source) = plan.sources.get(*name)
+            && replacements::may_be_empty_at(source.point.time, &claims[*name], in_question.contains(name))
+        {
+            plan.replacements.insert((*name).to_owned());
+        }
+    }
     plan
 }
 

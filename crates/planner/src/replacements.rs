@@ -2,18 +2,17 @@
 //!
 //! A program starts on an empty volume as readily as on its old one, and Stead cannot see whether it has copied its
 //! data from a peer. So the question stays open until the owner restores the claim, adopts a volume for it, or sets
-//! [`MAY_START_EMPTY`]. Meanwhile `stead status` reports it, and no backup of the new claim counts as certain.
+//! [`MAY_START_EMPTY`]. Meanwhile `stead status` reports it, and the backups of that time never count as certain.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jiff::Timestamp;
 use stead_json::Value;
+use stead_kinds::persistentvolumeclaim::{ACCEPTED_AT, MAY_START_EMPTY};
 use stead_kinds::statefulset::EMPTIED;
 
 use crate::claims::{Claim, Claims};
 use crate::target::{SET, Target};
-
-/// On a claim, with the value `true`: it needs nothing of an earlier claim with its name.
-pub const MAY_START_EMPTY: &str = "stead.local/may-start-empty";
 
 /// What a claim's object says of the data that it has started with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,7 +24,9 @@ pub enum Beginning {
     OfElasticSet,
     /// Its set has created it empty, in the place of a deleted claim.
     Emptied,
-    /// Its owner has named a source for it, or has accepted that it had none.
+    /// Its owner has said at this time that it has what it needs.
+    AcceptedAt(Timestamp),
+    /// Its owner has created it with a source, or with the wish that it has none.
     Intended,
 }
 
@@ -33,8 +34,11 @@ impl Beginning {
     pub fn of(claim: &Value) -> Beginning {
         let annotations = &claim["metadata"]["annotations"];
         let has_source = ["dataSource", "dataSourceRef"].iter().any(|field| claim["spec"][*field].is_object());
-        if has_source || annotations[MAY_START_EMPTY] == "true" {
+        if has_source {
             Beginning::Intended
+        } else if annotations[MAY_START_EMPTY] == "true" {
+            let time = annotations[ACCEPTED_AT].as_str().and_then(|text| text.parse().ok());
+            time.map_or(Beginning::Intended, Beginning::AcceptedAt)
         } else if annotations[EMPTIED].is_string() {
             Beginning::Emptied
         } else {
@@ -50,7 +54,7 @@ pub fn in_question<'a>(claims: &'a Claims, has_earlier_backup: &dyn Fn(&str) -> 
         let is_open = match claim.beginning {
             Beginning::Unknown | Beginning::OfElasticSet => has_earlier_backup(name),
             Beginning::Emptied => true,
-            Beginning::Intended => false,
+            Beginning::AcceptedAt(_) | Beginning::Intended => false,
         };
         if is_open {
             open.insert(name.as_str());
@@ -68,6 +72,11 @@ pub fn in_question<'a>(claims: &'a Claims, has_earlier_backup: &dyn Fn(&str) -> 
     };
     open.retain(|name| !has_joined(name, &claims[*name]));
     open
+}
+
+/// Whether a backup of this time may have the claim before it was filled. `is_open` comes from [`in_question`].
+pub fn may_be_empty_at(time: Timestamp, claim: &Claim, is_open: bool) -> bool {
+    is_open || claim.history.is_empty() && matches!(claim.beginning, Beginning::AcceptedAt(answer) if time < answer)
 }
 
 /// A claim that the replicas share is a group by itself.
@@ -90,7 +99,6 @@ fn first_members(claims: &Claims) -> BTreeMap<&Target, &str> {
 
 #[cfg(test)]
 mod tests {
-    use jiff::Timestamp;
     use stead_json::json;
 
     use super::*;

@@ -7,18 +7,19 @@ use stead_api::Object;
 use stead_control::facts::{cluster, volume};
 use stead_control::names::{CLAIM, SET_BACKUP, SNAPSHOT_CONTENT, VOLUME};
 use stead_control::retained_backup;
+use stead_kinds::persistentvolumeclaim::MAY_START_EMPTY;
 use stead_kinds::statefulset::EMPTIED;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupStatus, RetainedRecord};
 use stead_planner::application;
-use stead_planner::claims::{Claims, KINDS, claims_in, key_of, name_of};
+use stead_planner::claims::{Claim, Claims, KINDS, claims_in, key_of, name_of};
 use stead_planner::history::RESTORED;
-use stead_planner::replacements::{MAY_START_EMPTY, in_question};
+use stead_planner::replacements::{in_question, may_be_empty_at};
 use stead_planner::target::Target;
 use stead_store::Snapshot;
 use stead_transfer::repository::identity;
 
-use crate::Sightings;
+use crate::{Outcome, Sightings, Verdict};
 
 /// A message names so many claims, and so does its command.
 const CLAIMS_NAMED_MAX: usize = 8;
@@ -61,7 +62,7 @@ impl Question {
         };
         let reason =
             if self.has_other_replicas { "the other replicas have filled it" } else { "you meant to start over" };
-        format!("{way_back}; if {reason}, run `{}`", self.command_to_accept())
+        format!("{way_back}; if {reason}, run `{}` and back up", self.command_to_accept())
     }
 
     fn command_to_accept(&self) -> String {
@@ -107,6 +108,17 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
         }
     }
     all
+}
+
+pub(crate) fn doubt_empty_backups(promises: &mut [Verdict], claim: &Claim, is_open: bool) {
+    for promise in promises {
+        if promise.as_of.is_some_and(|time| may_be_empty_at(time, claim, is_open)) {
+            promise.outcome = Outcome::Depends;
+            // The age of such a backup says nothing of the loss.
+            promise.as_of = None;
+            promise.why += "; it may be empty, because the claim was made anew";
+        }
+    }
 }
 
 fn has_other_replicas(claims: &Claims, application: &Target, in_question: &[&str]) -> bool {

@@ -102,9 +102,10 @@ fn of_namespace(
         let set = owner.map(|_| role.application.name.as_str());
         let owner = owner.unwrap_or(&Value::Null);
         let selector = &owner["spec"]["template"]["spec"]["nodeSelector"];
-        let mut facts = Facts::of(objects, claim, volume, selector, promises.remove(&name).unwrap_or_default());
+        let mut own_promises = promises.remove(&name).unwrap_or_default();
+        replacements::doubt_empty_backups(&mut own_promises, role, question_of(&claim.key.name).is_some());
+        let mut facts = Facts::of(objects, claim, volume, selector, own_promises);
         facts.bypass = bypass(owner, fill_of(claim));
-        facts.may_be_empty = question_of(&claim.key.name).is_some();
         let verdicts = Hazard::ALL.map(|hazard| facts.verdict(hazard)).into();
         let answer =
             Claim { name: claim.key.name.to_string(), nodes: facts.nodes.clone(), verdicts, fill: fill_of(claim) };

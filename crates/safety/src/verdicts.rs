@@ -39,8 +39,6 @@ pub struct Facts {
     promises: Vec<Verdict>,
     /// Why the data may be somewhere else than on the claim.
     pub bypass: Option<String>,
-    /// Whether it has replaced a deleted claim, and its owner has not said yet which data counts.
-    pub may_be_empty: bool,
 }
 
 impl Facts {
@@ -91,7 +89,6 @@ impl Facts {
             has_other_node,
             promises,
             bypass: None,
-            may_be_empty: false,
         }
     }
 
@@ -100,11 +97,6 @@ impl Facts {
         match &self.bypass {
             Some(why) if verdict.outcome > Outcome::Depends => {
                 Verdict { outcome: Outcome::Depends, why: why.clone(), ..verdict }
-            }
-            _ if self.may_be_empty && verdict.as_of.is_some() => {
-                // The age of such a backup says nothing of the loss.
-                let why = format!("{}; it may be empty, because the claim was made anew", verdict.why);
-                Verdict { outcome: Outcome::Depends, as_of: None, why, ..verdict }
             }
             _ => verdict,
         }

@@ -2,13 +2,15 @@
 
 use k8s_openapi::api::storage::v1::StorageClass;
 use stead_api::{AdmissionOutput, Quantity, Request, Status};
-use stead_json::json;
+use stead_json::{Value, json};
 use stead_kinds::machine::FENCE;
 use stead_kinds::persistentvolume::directory::bound_to;
 use stead_kinds::persistentvolume::identity;
 use stead_kinds::persistentvolume::moves::{FOLLOW_POD, KEEP_VOLUMES};
 use stead_kinds::persistentvolume::replicas::{self, is_replicated};
-use stead_kinds::persistentvolumeclaim::{CLASS_ANNOTATION, COPY_HELPER, COPY_INCOMPLETE};
+use stead_kinds::persistentvolumeclaim::{
+    ACCEPTED_AT, CLASS_ANNOTATION, COPY_HELPER, COPY_INCOMPLETE, MAY_START_EMPTY,
+};
 use stead_store::Snapshot;
 
 use crate::Context;
@@ -70,6 +72,16 @@ pub(super) fn resize(ctx: &mut Context, _: &Request, pending: &mut PendingWrite)
 
 pub(super) fn follow_pod(_: &mut Context, _: &Request, pending: &mut PendingWrite) -> Result<(), Status> {
     check_switch(pending, FOLLOW_POD)
+}
+
+/// Records when the owner has accepted a new claim, because its earlier backups may have it before it was filled.
+pub(super) fn may_start_empty(ctx: &mut Context, _: &Request, pending: &mut PendingWrite) -> Result<(), Status> {
+    check_switch(pending, MAY_START_EMPTY)?;
+    let is_accepted = |claim: &Value| claim["metadata"]["annotations"][MAY_START_EMPTY] == "true";
+    if !pending.is_creation() && is_accepted(&pending.new) && !is_accepted(&pending.old_value) {
+        pending.new["metadata"]["annotations"][ACCEPTED_AT] = json!(ctx.now);
+    }
+    Ok(())
 }
 
 /// An old manifest of a volume has an old record too, with which validation would let it point at a stale copy.

@@ -140,7 +140,9 @@ fn a_plan_names_the_claims_that_may_be_empty_while_an_older_backup_has_their_dat
     assert!(replacements(&points, &all, "data-1").is_empty());
     all.get_mut("data-0").unwrap().beginning = replacements::Beginning::Emptied;
     assert!(replacements(&points[1..], &all, ALL).is_empty(), "there is nothing to choose");
-    all.get_mut("data-0").unwrap().beginning = replacements::Beginning::Intended;
+    all.get_mut("data-0").unwrap().beginning = replacements::Beginning::AcceptedAt(at(7));
+    assert_eq!(replacements(&points, &all, ALL), ["data-0"]);
+    all.get_mut("data-0").unwrap().beginning = replacements::Beginning::AcceptedAt(at(5));
     assert!(replacements(&points, &all, ALL).is_empty());
 }
 

@@ -1,9 +1,9 @@
 //! The answers while a claim has replaced a deleted one.
 
+use stead_kinds::persistentvolumeclaim::{ACCEPTED_AT, MAY_START_EMPTY};
 use stead_kinds::statefulset::EMPTIED;
 use stead_planner::clusters::Identity;
 use stead_planner::listing::Backup;
-use stead_planner::replacements::MAY_START_EMPTY;
 
 use super::*;
 use crate::replacements::questions;
@@ -27,7 +27,7 @@ fn no_backup_of_an_emptied_claim_reassures_until_its_owner_answers() {
         advice(world),
         "`stead restore sts/db -n default --before 1970-01-01T00:03:20Z` goes back to a backup, with the other \
          replicas, which may have newer data; if the other replicas have filled it, run `kubectl -n default annotate \
-         --overwrite pvc data-db-1 stead.local/may-start-empty=true`"
+         --overwrite pvc data-db-1 stead.local/may-start-empty=true` and back up"
     );
     assert_eq!(outcomes(world)[2..], [Depends; 3]);
     assert_eq!(set(world).verdicts[3].as_of, None);
@@ -38,8 +38,15 @@ fn no_backup_of_an_emptied_claim_reassures_until_its_owner_answers() {
     change(world, VOLUME, "old", json!({"spec": spec, "status": {"phase": "Released"}}));
     assert!(advice(world).starts_with("`stead volume adopt old`"));
 
-    change(world, CLAIM, "data-db-1", json!({"metadata": {"annotations": {MAY_START_EMPTY: "true"}}}));
+    change(
+        world,
+        CLAIM,
+        "data-db-1",
+        json!({"metadata": {"annotations": {MAY_START_EMPTY: "true", ACCEPTED_AT: at(400)}}}),
+    );
     assert_eq!(advice(world), "");
+    assert_eq!(outcomes(world)[2..], [Depends; 3]);
+    back_up(world, "filled", 500, Some("far"));
     assert_eq!(outcomes(world)[2..], [FromCopy; 3]);
 }
 

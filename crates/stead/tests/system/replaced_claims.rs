@@ -56,7 +56,12 @@ fn an_emptied_member_is_a_problem_until_its_owner_accepts_it() {
     cluster.stead("status").says("shop/db survives a restart; ");
     assert!(refused(cluster, "restore sts/db -n shop --yes").contains("claim shop/data-db-0 may be EMPTY in backup"));
 
+    assert!(cluster.sh(&accept.replace("=true", "=yes")).fails().contains("may-start-empty"));
     cluster.sh(&accept).ok();
+    // The last backup may be from before the member was filled.
+    cluster.stead("status --check").says("shop/db survives a restart; ");
+    refused(cluster, "restore sts/db -n shop --yes");
+    cluster.stead("backup sts/db -n shop --to disk").ok();
     cluster.stead("status --check").says("shop/db survives a restart, a mistaken delete (loses");
     cluster.stead("restore sts/db -n shop --yes").ok();
     cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/copied");
