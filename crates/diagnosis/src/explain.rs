@@ -7,7 +7,6 @@ use stead_api::{KindName, Object};
 use stead_control::facts::has_final_phase;
 use stead_control::names::*;
 use stead_json::Value;
-use stead_safety::Sightings;
 
 use crate::path::{self, Path};
 use crate::{
@@ -93,12 +92,12 @@ impl<'a> Cluster<'a> {
         answer
     }
 
-    /// `stead status` reports these as problems of their application, and also knows the repositories' listings.
+    /// `stead status` reports these as problems of their application.
     fn add_replaced_claims(&self, asked: &'a Arc<Object>, answer: &mut Explanation) {
         let mut claims = self.with_dependencies(asked);
         claims.retain(|object| object.key.kind == CLAIM && self.is_visible(object));
         let Some(namespace) = claims.first().map(|claim| &*claim.key.namespace) else { return };
-        for question in stead_safety::replacements::questions(self.snapshot, namespace, &Sightings::new()) {
+        for question in stead_safety::replacements::questions(self.snapshot, namespace, &self.observer.sightings()) {
             if let Some(claim) =
                 claims.iter().find(|claim| question.claims.iter().any(|name| **name == *claim.key.name))
             {

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use stead_api::{KindName, Object};
+use stead_safety::Sightings;
 
 /// The server answers these questions with the rights of the user who reads the findings.
 pub trait Observer {
@@ -14,6 +15,8 @@ pub trait Observer {
     fn connect(&self, pod: &Object, port: u16, greeting: Greeting) -> Reply;
     /// The recent requests of the pod's ServiceAccount that the API has refused and would refuse again.
     fn refusals(&self, pod: &Object) -> Vec<Refusal>;
+    /// The last listings of the repositories.
+    fn sightings(&self) -> Sightings;
 }
 
 #[derive(Clone)]

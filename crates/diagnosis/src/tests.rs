@@ -29,6 +29,10 @@ impl Observer for Machine {
     fn refusals(&self, _: &Object) -> Vec<Refusal> {
         Vec::new()
     }
+
+    fn sightings(&self) -> stead_safety::Sightings {
+        Default::default()
+    }
 }
 
 /// Each object is called `x`, unless it has a name.

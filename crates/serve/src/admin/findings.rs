@@ -18,6 +18,7 @@ use stead_json::{Value, json};
 use tokio::sync::Semaphore;
 
 use self::observer::ForUser;
+use super::safety::SIGHTING_AGE_MAX;
 use crate::Server;
 
 const FINDINGS_MAX: usize = 1000;
@@ -27,6 +28,10 @@ static CONNECTING: Semaphore = Semaphore::const_new(4);
 
 pub async fn serve(server: &Arc<Server>, request: Request) -> Result<Value, Status> {
     let connects = request.options.param("connect") == Some("true");
+    if connects {
+        // Only a repository may know that a claim has replaced another.
+        crate::sightings::gather(server, SIGHTING_AGE_MAX).await;
+    }
     let _turn = if connects { None } else { Some(server.fairness.encoding.acquire().await) };
     let connecting = if connects { Some(CONNECTING.acquire().await) } else { None };
     let server = Arc::clone(server);

@@ -14,7 +14,7 @@ use stead_json::{Value, json};
 use crate::Server;
 
 /// A page that polls, or a tenant, causes one look into each repository in this time.
-const SIGHTING_AGE_MAX: Duration = Duration::from_secs(30);
+pub(super) const SIGHTING_AGE_MAX: Duration = Duration::from_secs(30);
 
 pub async fn serve(server: &Arc<Server>, request: &Request) -> Result<Value, Status> {
     let namespace = request.options.param("namespace").unwrap_or_default().to_owned();

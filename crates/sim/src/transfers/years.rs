@@ -223,6 +223,10 @@ fn findings(world: &World, kind: KindName) -> Vec<String> {
 struct Administrator;
 
 impl Observer for Administrator {
+    fn sightings(&self) -> stead_safety::Sightings {
+        stead_safety::Sightings::new()
+    }
+
     fn may_list(&self, _: KindName, _: &str) -> bool {
         true
     }

@@ -87,6 +87,7 @@ fn a_reinstalled_application_gets_its_old_data_back_after_a_backup_of_the_new() 
     });
     cluster.eventually("grep -q 'claims data-db-0, data-db-1 were made anew' received");
     cluster.stead("alerts set --webhook none").ok();
+    assert!(cluster.stead("why sts/db -n shop").out.contains("data-db-0 was made anew"));
 
     refused(cluster, "restore sts/db -n shop --yes");
     refused(cluster, "restore ns/shop --yes");

@@ -109,6 +109,10 @@ impl Observer for ForUser<'_> {
     }
 
     /// What a program has asked for is as private as its log.
+    fn sightings(&self) -> stead_safety::Sightings {
+        crate::sightings::last_listings(self.server)
+    }
+
     fn refusals(&self, pod: &Object) -> Vec<Refusal> {
         if self.may("get", "log", pod) { self.server.refusals.of_pod(self.snapshot, pod) } else { Vec::new() }
     }
