@@ -10,6 +10,7 @@ use stead_client::Client;
 use stead_kinds::stead::drill::DrillResult;
 use stead_planner::claims::{key_of, part_of};
 use stead_planner::point::Form;
+use stead_planner::replacements::{in_question, may_be_empty_at};
 use stead_planner::target::Target;
 use stead_transfer::protocol::{Answer, Order};
 use stead_transfer_io::session::Session;
@@ -113,6 +114,8 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
     let chosen = if target.is_cluster() { BTreeMap::new() } else { catalog.assemble().applications() };
     let histories = catalog.histories();
     let own_claims = own_claims(catalog);
+    let replaced = replaced_claims(catalog);
+    let in_question = in_question(&catalog.live, &|claim| replaced.contains(claim));
     // The backup of a claim does not show its application.
     let parts = Vec::from_iter(part_of(&catalog.live, target).keys().map(|name| Target::claim(name)));
     let mut sizes = BTreeMap::new();
@@ -143,10 +146,15 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
         let mut given_up = histories.given_up_at(point.time);
         given_up.retain(|claim| target.is_cluster() || *key_of(claim).namespace == *target.namespace);
         let is_given_up = point.form != Form::Undo && given_up.iter().any(is_held);
+        let may_be_empty = |(name, created): (&String, jiff::Timestamp)| {
+            let live = catalog.live.get(name).filter(|live| live.created == Some(created));
+            live.is_some_and(|live| may_be_empty_at(point.time, live, in_question.contains(name.as_str())))
+        };
         let notes = [
             (chosen.values().flatten().any(|one| std::ptr::eq(*one, entry)), "a restore takes it"),
             (point.form == Form::Undo, "what a restore has replaced"),
             (!point.scope.is_cluster() && saved_claims(entry).into_iter().any(is_replaced), "of an earlier claim"),
+            (saved_claims(entry).into_iter().any(may_be_empty), "a claim may be empty"),
             (is_given_up, "has data that was given up"),
             (lacks_volumes, "lacks volumes"),
             (point.damage.is_some(), "cannot be read"),
@@ -174,6 +182,19 @@ fn saved_claims(entry: &Entry) -> Vec<(&String, jiff::Timestamp)> {
         return backup.claims.iter().map(|(name, created)| (name, *created)).collect();
     }
     entry.point.held.keys().filter_map(|name| Some((name, entry.point.claims.get(name)?.created?))).collect()
+}
+
+/// Today's claims for whose name some backup has an earlier claim.
+fn replaced_claims(catalog: &Catalog) -> BTreeSet<&str> {
+    let mut replaced = BTreeSet::new();
+    for entry in catalog.entries.iter().filter(|entry| entry.point.form == Form::Backup) {
+        for (name, _) in saved_claims(entry) {
+            if catalog.live.get(name).is_some_and(|live| !live.existed_at(entry.point.time)) {
+                replaced.insert(name.as_str());
+            }
+        }
+    }
+    replaced
 }
 
 /// The names and creation times of today's claims, and of the earlier claims whose data they have got.

@@ -63,7 +63,8 @@ fn an_emptied_member_is_a_problem_until_its_owner_accepts_it() {
     refused(cluster, "restore sts/db -n shop --yes");
     cluster.stead("backup sts/db -n shop --to disk").ok();
     cluster.stead("status --check").says("shop/db survives a restart, a mistaken delete (loses");
-    cluster.stead("restore sts/db -n shop --yes").ok();
+    assert_eq!(cluster.stead("backups sts/db -n shop").ok().matches("a claim may be empty").count(), 2);
+    assert!(!cluster.stead("restore sts/db -n shop --yes").ok().contains("made anew"));
     cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/copied");
 }
 

@@ -22,7 +22,7 @@ use stead_planner::application::objects_of;
 use stead_planner::claims::{Claims, join_application, key_of};
 use stead_planner::history::{RESTORED, Restore};
 use stead_planner::plan::{Doubt, PassedOver, Plan, Source, claims_of, plan};
-use stead_planner::point::{Form, MIXED};
+use stead_planner::point::{Form, MIXED, Point};
 use stead_planner::selection::{Objects, controller, uses_claim};
 use stead_planner::target::Target;
 use stead_transfer::saved::{Saved, is_whole, node_of, overlay, volume_key};
@@ -129,10 +129,22 @@ impl Catalog {
 
     /// What a person has to know of a plan besides its sources.
     pub fn remarks(&self, plan: &Plan) -> Vec<String> {
-        // An undo counts only by its name, so nothing goes before it.
-        let passed_over = plan.passed_over.iter().filter(|one| one.point.form != Form::Undo || plan.sources.is_empty());
-        let mut remarks = Vec::from_iter(passed_over.map(ToString::to_string));
-        for (claim, why) in self.emptied_claims(plan) {
+        let emptied = self.emptied_claims(plan);
+        let histories = self.histories();
+        let may_be_wanted = |earlier: &Point| {
+            let given_up = histories.given_up_at(earlier.time);
+            let mut in_need = emptied.keys().copied().chain(&plan.lost);
+            in_need.any(|claim| earlier.held.contains_key(claim) && !given_up.contains(&claim))
+        };
+        let mut remarks = Vec::new();
+        for one in &plan.passed_over {
+            // An undo counts only by its name, so nothing goes before it.
+            let is_choice = one.point.form != Form::Undo || plan.sources.is_empty();
+            if is_choice && (one.why != Doubt::OfEarlierClaim || may_be_wanted(one.point)) {
+                remarks.push(one.to_string());
+            }
+        }
+        for (claim, why) in emptied {
             let point = plan.sources[claim].point;
             remarks.push(format!("claim {claim} may be EMPTY in {point}: it had replaced a deleted claim, and {why}"));
         }
