@@ -38,7 +38,7 @@ pub const RESTORE_COMMAND: &str = "stead.local/restore-command";
 /// Beside [`RESTORING`]: the run of `stead restore` that may remove the mark. One that finishes another replaces it.
 pub const RESTORE_RUN: &str = "stead.local/restore-run";
 pub const BEING_RESTORED: &str =
-    "is being restored, which has to end first; after an interruption, `stead status` has the command that ends it";
+    "is being restored, which has to end first; if `stead restore` was interrupted, run it again";
 
 pub fn is_being_restored(volume: &Object) -> bool {
     volume.meta.annotation(RESTORING).is_some()

@@ -28,7 +28,7 @@ use super::backup::repository::{self, during};
 /// The records of one application, or of the cluster, that are read for one plan.
 const RECORDS_MAX: usize = 100;
 pub const RISK_OF_UNREADABLE: &str = "a place that cannot be read may have a newer backup";
-pub const RISK_TO_OTHER_REPLICAS: &str = "a replica with old data can damage those that keep newer data";
+pub const RISK_TO_OTHER_REPLICAS: &str = "a replica that is restored alone can damage the others";
 
 #[derive(Clone, Default)]
 pub struct Query {

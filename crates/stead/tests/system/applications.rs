@@ -396,6 +396,7 @@ fn a_set_goes_back_in_time_and_forth_again() {
     cluster.stead("backup sts/db -n shop").ok();
     cluster.kubectl("taint nodes --all full:NoSchedule").ok();
     let stale = cluster.stead("restore sts/db -n shop --dry-run").says("pod db-0 cannot start again on node");
+    assert!(stale.contains("This takes back the writes since "), "{stale}");
     cluster.kubectl("taint nodes --all full-").ok();
     let mistake = jiff::Timestamp::now();
     write(cluster, "db-0", "noon");

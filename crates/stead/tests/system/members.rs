@@ -58,7 +58,7 @@ fn one_member_is_restored_and_emptied_while_the_others_serve() {
     let before = others();
     cluster.stead("backup sts/db").ok();
     cluster.kubectl("exec db-2 -- touch /data/damage").ok();
-    assert!(agree(cluster, "restore pvc/data-db-2 --yes").contains("can damage those that keep newer data"));
+    assert!(agree(cluster, "restore pvc/data-db-2 --yes").contains("can damage the others"));
     cluster.eventually("kubectl exec db-2 -- test ! -e /data/damage");
     assert!(!cluster.stead("status").out.contains("made anew"));
 
@@ -83,7 +83,7 @@ fn a_replica_goes_back_alone_only_by_the_id_of_the_plan() {
     cluster.stead("backup sts/db --to disk").ok();
     let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
     cluster.sh("kubectl scale sts db --replicas 0 && kubectl wait pod/db-0 pod/db-1 --for delete").ok();
-    let why = "because a replica with old data can damage";
+    let why = "because a replica that is restored alone can damage";
     assert!(refused(cluster, "restore pvc/data-db-0 --yes").contains(why));
 
     cluster.sh(&format!("rm -r data/nodes/node-0/volumes/{volume} && kubectl scale sts db --replicas 2")).ok();

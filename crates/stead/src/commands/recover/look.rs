@@ -58,7 +58,7 @@ impl Look {
         if found.here == Here::Works {
             let answering = found.machines.iter().filter(|machine| machine.reach == Reach::Answers);
             let names: Vec<&str> = answering.map(|machine| machine.name.as_str()).collect();
-            listed = find_copies(dir, &names, &mut found.volumes)?;
+            listed = progress::during("checking the nodes' disks", |_| find_copies(dir, &names, &mut found.volumes))?;
             // Such a server works through the members of the others.
             if members.iter().any(|member| member.is_own && member.state == MemberState::Unreachable)
                 && let Some(why) = survey::damage_of_member(dir, &config)?

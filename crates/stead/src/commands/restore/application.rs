@@ -17,7 +17,7 @@ use stead_kinds::persistentvolume::directory::RESTORE_COMMAND;
 use stead_kinds::statefulset::addresses::Addresses;
 use stead_planner::application::references;
 use stead_planner::claims::{Claim, key_of, name_of, part_of};
-use stead_planner::point::{MIXED, UNDO};
+use stead_planner::point::{Form, MIXED, UNDO};
 use stead_planner::selection::{self, Objects, fresh};
 use stead_planner::target::Target;
 
@@ -447,6 +447,11 @@ impl<'a> Work<'a> {
         tell!("Plan for {}{}:", target.arguments(), before.map(|time| format!(", before {time}")).unwrap_or_default());
         for (index, step) in self.steps.iter().enumerate() {
             tell!("  {}. {step}", index + 1);
+        }
+        let times = self.existing.values().map(|entry| &entry.point).filter(|point| point.form != Form::Undo);
+        if let Some(time) = times.map(|point| point.time).min() {
+            let fate = if self.in_place.undo.is_some() { "only the undo keeps them" } else { "they are lost" };
+            tell!("This takes back the writes since {time:.0}; {fate}.");
         }
         for remark in &self.remarks {
             tell!("Note: {}.", remark.replace(char::is_control, " "));
