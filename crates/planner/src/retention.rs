@@ -2,7 +2,8 @@
 //!
 //! Guarantees: the newest whole backup always stays, and only a whole one displaces a whole one. Backups of another
 //! series or cluster get no verdict. The last backup with files of a volume stays while that volume is empty or left
-//! out, as it is if its disk is not mounted. The last backup of a claim stays once another claim has taken its name.
+//! out, as it is if its disk is not mounted. The last backup of a claim stays once another claim has taken its name,
+//! and for four weeks if later backups lack that name.
 
 mod hold;
 
@@ -15,6 +16,9 @@ use stead_kinds::stead::drill::DrillResult;
 
 pub use self::hold::release_new_series;
 use crate::listing::Backup;
+
+/// It leaves time to miss a deleted claim, and bounds what claims with ever new names can keep.
+const MISSING_CLAIM_HOLD: SignedDuration = SignedDuration::from_hours(4 * 7 * 24);
 
 /// As with `restic forget`: the last ones, and the last one of so many days, weeks and months that have a backup, in
 /// UTC.
@@ -57,6 +61,7 @@ pub enum Reason {
     LastWhole,
     LastProven,
     LastOfReplaced { claim: String },
+    LastWithClaim { claim: String, until: Timestamp },
     Misdated,
     Daily,
     Weekly,
@@ -73,6 +78,7 @@ impl fmt::Display for Reason {
             Reason::LastWhole => f.write_str("last complete"),
             Reason::LastProven => f.write_str("last that passed a drill"),
             Reason::LastOfReplaced { claim } => write!(f, "last of the earlier {claim}"),
+            Reason::LastWithClaim { claim, until } => write!(f, "last with {claim}, until {}", until.strftime("%F")),
             Reason::Misdated => f.write_str("dated after the newest"),
             Reason::Daily => f.write_str("daily"),
             Reason::Weekly => f.write_str("weekly"),
@@ -139,6 +145,21 @@ fn last_of_replaced_claims<'a>(series: &[&'a Backup]) -> Vec<(&'a Backup, &'a st
         }
         for (claim, created) in &backup.claims {
             successors.entry(claim).or_insert(*created);
+        }
+    }
+    kept
+}
+
+/// The last backup with each claim that the newest one lacks, as after its deletion or a scale-down.
+fn last_with_missing_claims<'a>(series: &[&'a Backup]) -> Vec<(&'a Backup, &'a str)> {
+    let mut kept = Vec::new();
+    let mut saved = BTreeSet::from_iter(series.iter().take(1).flat_map(|newest| newest.claims.keys()));
+    for backup in series.iter().filter(|backup| backup.damage.is_none()) {
+        if let Some(claim) = backup.claims.keys().find(|claim| !saved.contains(claim)) {
+            kept.push((*backup, claim.as_str()));
+        }
+        if matches!(backup.drill, None | Some(DrillResult::Passed)) {
+            saved.extend(backup.claims.keys());
         }
     }
     kept
@@ -238,6 +259,12 @@ impl Policy {
         for (backup, claim) in last_of_replaced_claims(series) {
             keep(backup, Reason::LastOfReplaced { claim: claim.into() });
         }
+        for (backup, claim) in last_with_missing_claims(series) {
+            let until = backup.time.checked_add(MISSING_CLAIM_HOLD).unwrap_or(Timestamp::MAX);
+            if new.time < until {
+                keep(backup, Reason::LastWithClaim { claim: claim.into(), until });
+            }
+        }
         let hold = SignedDuration::from_hours(24 * i64::from(self.days_after_change));
         let until = self.since.checked_add(hold).unwrap_or(Timestamp::MAX);
         for backup in series.iter().filter(|backup| backup.time < self.since && new.time < until) {
@@ -306,6 +333,17 @@ mod tests {
         backups[4].drill = Some(DrillResult::Passed);
         backups[7].drill = Some(DrillResult::Failed);
         assert_eq!(Retention::default().expired(&backups, "nightly"), ["06", "03", "01"]);
+    }
+
+    #[test]
+    fn the_last_backup_with_a_missing_claim_stays_for_four_weeks() {
+        let on = |day, claims: &[&str]| Backup {
+            claims: claims.iter().map(|name| (name.to_string(), Timestamp::UNIX_EPOCH)).collect(),
+            ..on_day(day, &Identity::default())
+        };
+        let backups = [on(1, &["a", "b"]), on(2, &["a", "b"]), on(3, &["a"]), on(29, &["a"]), on(30, &[])];
+        assert_eq!(Retention::default().expired(&backups[..4], "nightly"), ["03", "01"]);
+        assert_eq!(Retention::default().expired(&backups, "nightly"), ["03", "02", "01"]);
     }
 
     #[test]
