@@ -31,7 +31,8 @@ pub struct Question {
     pub claims: Vec<String>,
     /// When the first of them was created.
     since: Timestamp,
-    has_backup: bool,
+    /// Later backups may be from between the deletion and the new claim, and have neither.
+    last_backup: Option<Timestamp>,
     /// The volume of a deleted claim.
     retained: Option<String>,
     has_other_replicas: bool,
@@ -53,10 +54,11 @@ impl Question {
         let application = self.application.arguments();
         let way_back = if let Some(volume) = &self.retained {
             format!("`stead volume adopt {volume}` brings back a retained volume")
-        } else if self.has_backup {
+        } else if let Some(time) = self.last_backup {
+            let end = Timestamp::from_second(time.as_second() + 1).unwrap_or(self.since);
             let others =
                 if self.has_other_replicas { ", with the other replicas, which may have newer data" } else { "" };
-            format!("`stead restore {application} --before {}` goes back to a backup{others}", self.since)
+            format!("`stead restore {application} --before {end}` goes back to its last backup{others}")
         } else {
             format!("`stead backups {application}` shows whether a backup has that")
         };
@@ -77,8 +79,8 @@ impl Question {
 
 /// The open questions of a namespace, or with "" of all.
 pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> Vec<Question> {
-    let first_backups = FirstBackups::of(objects, namespace, sightings);
-    let has_earlier_backup = |claim: &Object| first_backups.has_one_before(claim);
+    let backup_times = BackupTimes::of(objects, namespace, sightings);
+    let has_earlier_backup = |claim: &Object| backup_times.last_before(claim).is_some();
     let mut namespaces = BTreeSet::new();
     // Finding the applications of a namespace costs more than this look at its claims.
     for claim in objects.list(CLAIM, namespace) {
@@ -91,9 +93,9 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
     let mut all = Vec::new();
     for namespace in namespaces {
         let claims = claims_in(&application::in_namespace(objects, namespace, KINDS));
-        let has_backup = |name: &str| objects.get(&key_of(name)).is_some_and(|claim| has_earlier_backup(claim));
+        let last_backup = |name: &str| backup_times.last_before(objects.get(&key_of(name))?);
         let mut by_application: BTreeMap<&Target, Vec<&str>> = BTreeMap::new();
-        for name in in_question(&claims, &has_backup) {
+        for name in in_question(&claims, &|name| last_backup(name).is_some()) {
             by_application.entry(claims[name].whole()).or_default().push(name);
         }
         for (application, names) in by_application {
@@ -101,7 +103,7 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
                 application: application.clone(),
                 claims: names.iter().map(|name| key_of(name).name.to_string()).collect(),
                 since: names.iter().filter_map(|name| claims[*name].created).min().unwrap_or_default(),
-                has_backup: names.iter().any(|name| has_backup(name)),
+                last_backup: names.iter().filter_map(|name| last_backup(name)).min(),
                 retained: retained_volume(objects, &names),
                 has_other_replicas: has_other_replicas(&claims, application, &names),
             });
@@ -140,22 +142,22 @@ fn retained_volume(objects: &Snapshot, claims: &[&str]) -> Option<String> {
     Some(newest.key.name.to_string())
 }
 
-/// The time of the oldest backup with each claim, by `NAMESPACE/NAME`.
+/// The times of the backups with each claim, by `NAMESPACE/NAME`.
 #[derive(Default)]
-struct FirstBackups(BTreeMap<String, Timestamp>);
+struct BackupTimes(BTreeMap<String, BTreeSet<Timestamp>>);
 
-impl FirstBackups {
-    fn of(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> FirstBackups {
-        let mut first = FirstBackups::default();
+impl BackupTimes {
+    fn of(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> BackupTimes {
+        let mut times = BackupTimes::default();
         for backup in objects.list(SET_BACKUP, namespace).filter(|backup| Phase::of(backup) == Phase::Ready) {
-            first.add_local(&backup.key.namespace, &BackupStatus::of(backup));
+            times.add_local(&backup.key.namespace, &BackupStatus::of(backup));
         }
         // Retained backups and those in repositories outlast their namespace.
         for content in objects.list(SNAPSHOT_CONTENT, "") {
             if let Some(record) = content.meta.annotation(retained_backup::RECORD).and_then(RetainedRecord::parse)
                 && let Some(namespace) = content.value()["spec"]["volumeSnapshotRef"]["namespace"].as_str()
             {
-                first.add_local(namespace, &record.status);
+                times.add_local(namespace, &record.status);
             }
         }
         let own = identity::of(&objects.get(&cluster::key()).map(|one| one.value()).unwrap_or_default());
@@ -163,10 +165,10 @@ impl FirstBackups {
         let lineage = own.lineage(&listed);
         for backup in listed.into_iter().filter(|backup| backup.damage.is_none() && lineage.contains(&backup.id)) {
             for claim in backup.claims.keys() {
-                first.add(claim.clone(), backup.time);
+                times.add(claim.clone(), backup.time);
             }
         }
-        first
+        times
     }
 
     fn add_local(&mut self, namespace: &str, status: &BackupStatus) {
@@ -177,11 +179,11 @@ impl FirstBackups {
     }
 
     fn add(&mut self, claim: String, time: Timestamp) {
-        let first = self.0.entry(claim).or_insert(time);
-        *first = time.min(*first);
+        self.0.entry(claim).or_default().insert(time);
     }
 
-    fn has_one_before(&self, claim: &Object) -> bool {
-        self.0.get(&name_of(&claim.key)).is_some_and(|first| Some(*first) < claim.meta.creation_timestamp)
+    /// The last one that has an earlier claim with this name.
+    fn last_before(&self, claim: &Object) -> Option<Timestamp> {
+        self.0.get(&name_of(&claim.key))?.range(..claim.meta.creation_timestamp?).next_back().copied()
     }
 }

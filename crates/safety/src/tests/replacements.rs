@@ -22,10 +22,12 @@ fn no_backup_of_an_emptied_claim_reassures_until_its_owner_answers() {
     assert!(advice(world).starts_with("`stead backups sts/db -n default` shows"));
 
     back_up(world, "before", 100, Some("far"));
+    back_up(world, "between", 150, Some("far"));
+    change(world, SET_BACKUP, "between", json!({"status": {"volumes": [{"claim": "data-db-0"}]}}));
     back_up(world, "after", 300, Some("far"));
     assert_eq!(
         advice(world),
-        "`stead restore sts/db -n default --before 1970-01-01T00:03:20Z` goes back to a backup, with the other \
+        "`stead restore sts/db -n default --before 1970-01-01T00:01:41Z` goes back to its last backup, with the other \
          replicas, which may have newer data; if the other replicas have filled it, run `kubectl -n default annotate \
          --overwrite pvc data-db-1 stead.local/may-start-empty=true` and back up"
     );
