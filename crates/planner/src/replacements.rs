@@ -1,8 +1,9 @@
 //! Finds the claims that have replaced a deleted claim, and may lack its data.
 //!
 //! A program starts on an empty volume as readily as on its old one, and Stead cannot see whether it has copied its
-//! data from a peer. So the question stays open until the owner restores the claim, adopts a volume for it, or sets
-//! [`MAY_START_EMPTY`]. Meanwhile `stead status` reports it, and the backups of that time never count as certain.
+//! data from a peer. So the question stays open until the owner gives the claim older data, by a restore or an
+//! adoption, or sets [`MAY_START_EMPTY`]. Meanwhile `stead status` reports it, and the backups of that time never count
+//! as certain. A restore of such a backup answers nothing, and an undo takes an answer back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,7 +51,7 @@ impl Beginning {
 /// The claims whose question is open. `has_earlier_backup` says whether a backup has an earlier claim with that name.
 pub fn in_question<'a>(claims: &'a Claims, has_earlier_backup: &dyn Fn(&str) -> bool) -> BTreeSet<&'a str> {
     let mut open = BTreeSet::new();
-    for (name, claim) in claims.iter().filter(|(_, claim)| !claim.is_spare && claim.history.is_empty()) {
+    for (name, claim) in claims.iter().filter(|(_, claim)| !claim.is_spare && !claim.is_heir()) {
         let is_open = match claim.beginning {
             Beginning::Unknown | Beginning::OfElasticSet => has_earlier_backup(name),
             Beginning::Emptied => true,
@@ -76,7 +77,7 @@ pub fn in_question<'a>(claims: &'a Claims, has_earlier_backup: &dyn Fn(&str) -> 
 
 /// Whether a backup of this time may have the claim before it was filled. `is_open` comes from [`in_question`].
 pub fn may_be_empty_at(time: Timestamp, claim: &Claim, is_open: bool) -> bool {
-    is_open || claim.history.is_empty() && matches!(claim.beginning, Beginning::AcceptedAt(answer) if time < answer)
+    is_open || !claim.is_heir() && matches!(claim.beginning, Beginning::AcceptedAt(answer) if time < answer)
 }
 
 /// A claim that the replicas share is a group by itself.
@@ -135,8 +136,14 @@ mod tests {
             open(&claims, "") == ["data-10"]
         };
         assert!(is_open(emptied.clone()));
-        let history = History::default().with(Restore { to: Timestamp::MIN, at: Timestamp::MAX, left: None });
-        assert!(!is_open(Claim { history, ..emptied.clone() }));
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let after = |restores: &[(i64, i64)]| {
+            let add = |history: History, &(to, when)| history.with(Restore { to: at(to), at: at(when), left: None });
+            Claim { created: Some(at(3)), history: restores.iter().fold(History::default(), add), ..emptied.clone() }
+        };
+        assert!(!is_open(after(&[(1, 6)])));
+        assert!(is_open(after(&[(4, 6)])), "that backup is of the new claim");
+        assert!(is_open(after(&[(1, 6), (5, 8)])), "the restore is undone");
         assert!(!is_open(Claim { is_spare: true, ..emptied.clone() }));
         assert!(!is_open(Claim { beginning: Beginning::Intended, ..emptied }));
     }

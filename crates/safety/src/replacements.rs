@@ -13,7 +13,7 @@ use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupStatus, RetainedRecord};
 use stead_planner::application;
 use stead_planner::claims::{Claim, Claims, KINDS, claims_in, key_of, name_of};
-use stead_planner::history::RESTORED;
+use stead_planner::history::{History, RESTORED};
 use stead_planner::replacements::{in_question, may_be_empty_at};
 use stead_planner::target::Target;
 use stead_store::Snapshot;
@@ -84,8 +84,9 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
     let mut namespaces = BTreeSet::new();
     // Finding the applications of a namespace costs more than this look at its claims.
     for claim in objects.list(CLAIM, namespace) {
-        let is_answered =
-            claim.meta.annotation(RESTORED).is_some() || claim.meta.annotation(MAY_START_EMPTY) == Some("true");
+        let origin = claim.meta.annotation(RESTORED).and_then(|text| History::parse(text).origin());
+        let is_heir = origin.is_some_and(|origin| Some(origin) < claim.meta.creation_timestamp);
+        let is_answered = is_heir || claim.meta.annotation(MAY_START_EMPTY) == Some("true");
         if !is_answered && (claim.meta.annotation(EMPTIED).is_some() || has_earlier_backup(claim)) {
             namespaces.insert(&*claim.key.namespace);
         }

@@ -298,8 +298,7 @@ impl Run {
             .committed
             .values()
             .filter_map(|one| one.members.get(one.saved.volume_of(name)?.member.as_ref()?)?.first());
-        let is_answered = [RESTORED, MAY_START_EMPTY].iter().any(|key| claim.meta.annotation(key).is_some());
-        if is_answered || !saved.any(|row| row < first_row) {
+        if claim.meta.annotation(MAY_START_EMPTY).is_some() || !saved.any(|row| row < first_row) {
             return Ok(());
         }
         if chosen.sources.contains_key(name) && !chosen.replacements.contains(name) {

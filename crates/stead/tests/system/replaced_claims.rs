@@ -92,9 +92,15 @@ fn a_reinstalled_application_gets_its_old_data_back_after_a_backup_of_the_new() 
 
     refused(cluster, "restore sts/db -n shop --yes");
     refused(cluster, "restore ns/shop --yes");
-    cluster.sh(&format!("{} --yes --data-dir data", advice(cluster, "stead restore"))).ok();
+    let of_new = cluster.value("setbackups -n shop", "{.items[0].metadata.name}");
+    cluster.stead(&format!("restore sts/db -n shop --backup {of_new} --yes")).ok();
+    let said = cluster.sh(&format!("{} --yes --data-dir data", advice(cluster, "stead restore"))).ok();
     cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/orders");
     cluster.eventually("stead status --check --data-dir data");
+
+    let undo = said.lines().find_map(|line| line.strip_prefix("To undo this:")).unwrap();
+    cluster.sh(&format!("{undo} --yes")).ok();
+    advice(cluster, "stead restore");
 }
 
 #[test]
