@@ -192,14 +192,6 @@ pub fn plan<'a>(points: &[&'a Point], claims: &Claims, is_wanted: &dyn Fn(&str) 
             holders.entry(claim).or_default().push(point);
         }
     }
-    let mut with_earlier_backup = BTreeSet::new();
-    for (name, claim) in claims {
-        let is_earlier =
-            |point: &&Point| point.form == Form::Backup && !point.is_damaged_for(name) && !claim.existed_at(point.time);
-        if holders.get(name.as_str()).is_some_and(|points| points.iter().any(is_earlier)) {
-            with_earlier_backup.insert(name.as_str());
-        }
-    }
     let mut applications: BTreeMap<&Target, BTreeMap<&str, Vec<Member>>> = BTreeMap::new();
     for (name, claim) in claims {
         let holders = holders.remove(name.as_str()).unwrap_or_default();
@@ -222,6 +214,7 @@ pub fn plan<'a>(points: &[&'a Point], claims: &Claims, is_wanted: &dyn Fn(&str) 
         plan.add_split(groups, &together);
         plan.doubt_what_peers_gave_up(groups);
     }
+    let with_earlier_backup = with_earlier_backup(points, claims);
     let in_question = replacements::in_question(claims, &|name| with_earlier_backup.contains(name));
     for name in &with_earlier_backup {
         if let Some(source) = plan.sources.get(*name)
@@ -231,6 +224,19 @@ pub fn plan<'a>(points: &[&'a Point], claims: &Claims, is_wanted: &dyn Fn(&str) 
         }
     }
     plan
+}
+
+/// The claims for whose name some backup has an earlier claim.
+pub fn with_earlier_backup<'a>(points: &[&'a Point], claims: &Claims) -> BTreeSet<&'a str> {
+    let mut found = BTreeSet::new();
+    for point in points.iter().filter(|point| point.form == Form::Backup) {
+        for name in point.held.keys().chain(&point.listed) {
+            if !point.is_damaged_for(name) && claims.get(name).is_some_and(|claim| !claim.existed_at(point.time)) {
+                found.insert(name.as_str());
+            }
+        }
+    }
+    found
 }
 
 struct Member<'a, 'c> {

@@ -41,6 +41,8 @@ pub struct Point {
     pub scope: Target,
     /// The claims whose data it has, by `NAMESPACE/NAME`.
     pub held: BTreeMap<String, Extent>,
+    /// The claims that the listing of its repository names. They are known before its record is read.
+    pub listed: BTreeSet<String>,
     /// The claims of its scope that were in use, and whose data it does not have.
     pub lacking: BTreeSet<String>,
     /// Whether it was meant to have only one replica or one claim.
@@ -130,6 +132,7 @@ impl Point {
             id: backup.id.clone(),
             time: backup.time,
             scope: Target::parse(&backup.set, &backup.namespace).unwrap_or_default(),
+            listed: backup.claims.keys().cloned().collect(),
             drill: backup.drill,
             was_checked: backup.was_checked,
             damage: backup.damage.clone(),

@@ -138,6 +138,8 @@ fn a_plan_names_the_claims_that_may_be_empty_while_an_older_backup_has_their_dat
     let points = [point(1, ALL), Point { drill: Some(DrillResult::Failed), ..point(6, ALL) }];
     assert_eq!(replacements(&points, &all, ALL), ["data-0"]);
     assert!(replacements(&points, &all, "data-1").is_empty());
+    let unread = Point { time: at(1), listed: ["data-0".into()].into(), ..Point::default() };
+    assert_eq!(replacements(&[unread, point(6, ALL)], &all, ALL), ["data-0"]);
     all.get_mut("data-0").unwrap().beginning = replacements::Beginning::Emptied;
     assert!(replacements(&points[1..], &all, ALL).is_empty(), "there is nothing to choose");
     all.get_mut("data-0").unwrap().beginning = replacements::Beginning::AcceptedAt(at(7));

@@ -9,6 +9,7 @@ use stead_cli::flags::Backups;
 use stead_client::Client;
 use stead_kinds::stead::drill::DrillResult;
 use stead_planner::claims::{key_of, part_of};
+use stead_planner::plan::with_earlier_backup;
 use stead_planner::point::Form;
 use stead_planner::replacements::{in_question, may_be_empty_at};
 use stead_planner::target::Target;
@@ -114,7 +115,7 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
     let chosen = if target.is_cluster() { BTreeMap::new() } else { catalog.assemble().applications() };
     let histories = catalog.histories();
     let own_claims = own_claims(catalog);
-    let replaced = replaced_claims(catalog);
+    let replaced = with_earlier_backup(&catalog.points(), &catalog.live);
     let in_question = in_question(&catalog.live, &|claim| replaced.contains(claim));
     // The backup of a claim does not show its application.
     let parts = Vec::from_iter(part_of(&catalog.live, target).keys().map(|name| Target::claim(name)));
@@ -182,19 +183,6 @@ fn saved_claims(entry: &Entry) -> Vec<(&String, jiff::Timestamp)> {
         return backup.claims.iter().map(|(name, created)| (name, *created)).collect();
     }
     entry.point.held.keys().filter_map(|name| Some((name, entry.point.claims.get(name)?.created?))).collect()
-}
-
-/// Today's claims for whose name some backup has an earlier claim.
-fn replaced_claims(catalog: &Catalog) -> BTreeSet<&str> {
-    let mut replaced = BTreeSet::new();
-    for entry in catalog.entries.iter().filter(|entry| entry.point.form == Form::Backup) {
-        for (name, _) in saved_claims(entry) {
-            if catalog.live.get(name).is_some_and(|live| !live.existed_at(entry.point.time)) {
-                replaced.insert(name.as_str());
-            }
-        }
-    }
-    replaced
 }
 
 /// The names and creation times of today's claims, and of the earlier claims whose data they have got.

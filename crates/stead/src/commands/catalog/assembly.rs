@@ -137,16 +137,16 @@ impl Catalog {
             in_need.any(|claim| earlier.held.contains_key(claim) && !given_up.contains(&claim))
         };
         let mut remarks = Vec::new();
+        for (claim, why) in &emptied {
+            let point = plan.sources[*claim].point;
+            remarks.push(format!("claim {claim} may be EMPTY in {point}: it had replaced a deleted claim, and {why}"));
+        }
         for one in &plan.passed_over {
             // An undo counts only by its name, so nothing goes before it.
             let is_choice = one.point.form != Form::Undo || plan.sources.is_empty();
             if is_choice && (one.why != Doubt::OfEarlierClaim || may_be_wanted(one.point)) {
                 remarks.push(one.to_string());
             }
-        }
-        for (claim, why) in emptied {
-            let point = plan.sources[claim].point;
-            remarks.push(format!("claim {claim} may be EMPTY in {point}: it had replaced a deleted claim, and {why}"));
         }
         remarks.extend(plan.splits.iter().map(ToString::to_string));
         remarks.extend(self.damaged_notes.as_deref().map(notes::warning_of_damage));
