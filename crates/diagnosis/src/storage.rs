@@ -61,7 +61,10 @@ fn being_restored(cluster: &Cluster, volume: &Object) -> Option<Advice> {
     }
     let command = volume.meta.annotation(directory::RESTORE_COMMAND).filter(|_| cluster.observer.may_list(VOLUME, ""));
     let command = command.unwrap_or("stead restore");
-    advice!("is being restored, so its pods wait", "wait for that; if it was interrupted, run `{command}` again")
+    advice!(
+        "is being restored, so no pod can start on it",
+        "wait for that; if it was interrupted, run `{command}` again"
+    )
 }
 
 /// The pods of a closed copy wait and name the cause themselves. The volume has an alert of its own.

@@ -318,7 +318,7 @@ fn a_restore_notices_that_its_set_has_grown_or_gone_meanwhile() {
         cluster.start("").ok();
     });
     assert!(refusal.contains("the server has stopped during the restore"), "{refusal}");
-    cluster.stead("restore sts/db -n shop --yes").says("the pods still wait");
+    cluster.stead("restore sts/db -n shop --yes").says("has not ended");
     has(cluster, "db-0", "morning");
 
     let refusal = refusal_during(&|| drop(cluster.kubectl("-n shop delete sts db").ok()));
@@ -424,7 +424,7 @@ fn a_set_goes_back_in_time_and_forth_again() {
     cluster.stead("recover --dry-run").says("pods wait for a restore");
     let status = cluster.stead("status").out;
     let rest = status.lines().find(|line| line.contains("--before")).expect(&status);
-    let said = cluster.sh(&format!("{} --yes", rest.split('`').nth(1).unwrap())).says("the pods still wait");
+    let said = cluster.sh(&format!("{} --yes", rest.split('`').nth(1).unwrap())).says("has not ended");
     has(cluster, "db-0", "morning");
     cluster.stead("backups sts/db -n shop").says("has data that was given up");
     cluster.stead("backups sts/db -n shop").says("what a restore has replaced");

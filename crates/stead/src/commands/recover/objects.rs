@@ -90,7 +90,7 @@ impl Objects {
         let volumes = self.snapshot.list(VOLUME, "");
         let commands =
             BTreeSet::from_iter(volumes.filter_map(|volume| volume.meta.annotation(directory::RESTORE_COMMAND)));
-        let advice = |command| format!("pods wait for a restore; if that was interrupted, run `{command}`");
+        let advice = |command| format!("new pods wait for a restore; if that was interrupted, run `{command}`");
         commands.into_iter().map(advice).collect()
     }
 

@@ -148,7 +148,8 @@ impl<'a> Work<'a> {
         let emptied = BTreeSet::from_iter(emptied.into_keys());
         let mut in_place = InPlace::prepare(client, &fillings)?;
         in_place.command = Some(command(asked, &catalog.query, None));
-        remarks.extend(in_place.interrupted().map(|command| format!("the pods still wait for `{command}`")));
+        remarks
+            .extend(in_place.interrupted().map(|command| format!("`{command}` has not ended, and lets no pod start")));
         remarks.extend(in_place.obstacles_to_restart()?);
         if asked.no_undo {
             in_place.undo = None;
