@@ -21,7 +21,7 @@ pub const UNDO: &str = "stead.local/undo";
 pub const MIXED: &str = "-mixed";
 /// On a volume: the time of its last backup of the cluster, if the hook before-snapshot of its set has failed in that.
 pub const HOOK_FAILED_AT: &str = "stead.local/last-backup-without-hook";
-/// On a claim that a restore has created: the name and the time of its backup, if that was in a repository.
+/// On a restored claim: the name and the time of its backup, if that was in a repository.
 pub const RESTORED_FROM: &str = "stead.local/restored-from-backup";
 /// The reason in `status.leftOut` of a SetBackup for a claim of a running member whose hook has failed.
 pub const WITHOUT_HOOK: &str = "without what the hook before-snapshot would have written";

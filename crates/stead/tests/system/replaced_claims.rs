@@ -97,6 +97,7 @@ fn a_reinstalled_application_gets_its_old_data_back_after_a_backup_of_the_new() 
     let said = cluster.sh(&format!("{} --yes --data-dir data", advice(cluster, "stead restore"))).ok();
     cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/orders");
     cluster.eventually("stead status --check --data-dir data");
+    assert!(!cluster.stead("status").ok().contains("does not survive"));
 
     let undo = said.lines().find_map(|line| line.strip_prefix("To undo this:")).unwrap();
     cluster.sh(&format!("{undo} --yes")).ok();

@@ -17,7 +17,7 @@ use stead_kinds::persistentvolume::directory::RESTORE_COMMAND;
 use stead_kinds::statefulset::addresses::Addresses;
 use stead_planner::application::references;
 use stead_planner::claims::{Claim, key_of, name_of, part_of};
-use stead_planner::point::{Form, MIXED, UNDO};
+use stead_planner::point::{Form, MIXED, RESTORED_FROM, UNDO};
 use stead_planner::selection::{self, Objects, fresh};
 use stead_planner::target::Target;
 
@@ -479,6 +479,12 @@ impl<'a> Work<'a> {
         if !self.existing.is_empty() {
             addresses::reserve(client, self.old_addresses(), &Objects::new())
                 .context("the pods wait until this command is run again")?;
+        }
+        // `stead status` knows no other trace of a backup whose SetBackup is gone, or of an older one of the cluster.
+        for (claim, entry) in self.existing.iter().filter(|(_, entry)| entry.repository().is_some()) {
+            let annotations = json!({RESTORED_FROM: format!("{} {}", entry.point.name, entry.point.time)});
+            let noted = client.patch_object(&key_of(claim), &json!({"metadata": {"annotations": annotations}}));
+            noted.context("the pods wait until this command is run again")?;
         }
         for status in &self.statuses {
             status.write(client).context("the pods wait until this command is run again")?;
