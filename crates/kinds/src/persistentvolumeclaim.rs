@@ -14,6 +14,9 @@ use crate::pod_spec::defaults::default_claim_spec;
 use crate::validation::{NOT_NEGATIVE, Path, label_selector, list, name, one_of, quantity, semantically_equal, text};
 use crate::{Behavior, Column, Hooks, Kind, Subresource};
 
+pub const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
+/// A claim lacks it if its author has named the volume.
+pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 /// With the value `true`: the claim needs nothing of an earlier claim with its name.
 pub const MAY_START_EMPTY: &str = "stead.local/may-start-empty";
 /// When the claim has got [`MAY_START_EMPTY`], if that was after its creation.

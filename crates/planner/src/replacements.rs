@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use stead_json::Value;
-use stead_kinds::persistentvolumeclaim::{ACCEPTED_AT, MAY_START_EMPTY};
+use stead_kinds::persistentvolumeclaim::{ACCEPTED_AT, BIND_COMPLETED, BOUND_BY_CONTROLLER, MAY_START_EMPTY};
 use stead_kinds::statefulset::EMPTIED;
 
 use crate::claims::{Claim, Claims};
@@ -27,7 +27,7 @@ pub enum Beginning {
     Emptied,
     /// Its owner has said at this time that it has what it needs.
     AcceptedAt(Timestamp),
-    /// Its owner has created it with a source, or with the wish that it has none.
+    /// Its owner has created it with a source or a volume, or with the wish that it has neither.
     Intended,
 }
 
@@ -35,7 +35,8 @@ impl Beginning {
     pub fn of(claim: &Value) -> Beginning {
         let annotations = &claim["metadata"]["annotations"];
         let has_source = ["dataSource", "dataSourceRef"].iter().any(|field| claim["spec"][*field].is_object());
-        if has_source {
+        let names_volume = annotations[BIND_COMPLETED].is_string() && annotations[BOUND_BY_CONTROLLER].is_null();
+        if has_source || names_volume {
             Beginning::Intended
         } else if annotations[MAY_START_EMPTY] == "true" {
             let time = annotations[ACCEPTED_AT].as_str().and_then(|text| text.parse().ok());
@@ -154,5 +155,9 @@ mod tests {
         assert_eq!(Beginning::of(&with("true")), Beginning::Intended);
         assert_eq!(Beginning::of(&with("false")), Beginning::Emptied);
         assert_eq!(Beginning::of(&json!({"spec": {"dataSource": {"name": "snapshot"}}})), Beginning::Intended);
+        let mut bound = json!({"metadata": {"annotations": {BIND_COMPLETED: "yes"}}});
+        assert_eq!(Beginning::of(&bound), Beginning::Intended);
+        bound["metadata"]["annotations"][BOUND_BY_CONTROLLER] = json!("yes");
+        assert_eq!(Beginning::of(&bound), Beginning::Unknown);
     }
 }

@@ -3,13 +3,12 @@
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec};
 use stead_api::{LabelSelector, Object, Quantity};
 use stead_json::{Value, json};
+pub use stead_kinds::persistentvolumeclaim::{BIND_COMPLETED, BOUND_BY_CONTROLLER};
 
 use crate::facts::names::HOSTNAME;
 use crate::facts::volume::class_name;
 pub use stead_kinds::persistentvolume::is_reserved_for;
 
-pub const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
-pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 /// On a claim that is restored from a backup: it takes no volume that merely is available, because that lacks the data.
 pub const NEEDS_SOURCE: &str = "stead.local/needs-data-source";
 

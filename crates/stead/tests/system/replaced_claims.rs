@@ -119,3 +119,17 @@ fn a_member_may_return_empty_from_a_scale_down_only_by_the_policy_of_its_set() {
     cluster.stead("status --check").ok();
     cluster.stead("restore sts/db -n shop --yes").ok();
 }
+
+#[test]
+fn a_claim_that_is_made_for_its_retained_volume_is_no_problem() {
+    let cluster = &protected("adopted-again");
+    let volume = cluster.value("pvc data-db-1 -n shop", "{.spec.volumeName}");
+    let retain = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
+    cluster.kubectl(&format!("patch pv {volume} -p '{retain}'")).ok();
+    cluster.sh("kubectl -n shop scale sts db --replicas 1 && kubectl -n shop delete pvc data-db-1").ok();
+    cluster.wait(&format!("pv/{volume}"), "jsonpath={.status.phase}=Released");
+    cluster.stead(&format!("volume adopt {volume}")).ok();
+    cluster.kubectl("-n shop scale sts db --replicas 2").ok();
+    cluster.eventually("kubectl -n shop wait pod/db-1 --for condition=Ready");
+    cluster.stead("status --check").ok();
+}
