@@ -174,6 +174,12 @@ impl Rack {
     pub fn connect(&self, machine: &str, is_connected: bool) {
         let port = if is_connected { "master lan" } else { "nomaster" };
         self.cluster.sh(&format!("on switch ip link set to-{machine} {port}")).ok();
+        if is_connected {
+            // An address lookup whose last ARP request was lost would still fail, and new connections with it.
+            self.cluster
+                .sh("for machine in a b c d; do on $machine ip neighbour flush dev eth0 nud incomplete; done")
+                .ok();
+        }
     }
 }
 
