@@ -92,6 +92,22 @@ fn a_replica_goes_back_alone_only_by_the_id_of_the_plan() {
 }
 
 #[test]
+fn a_recovery_restores_nothing_into_a_claim_that_is_being_deleted() {
+    let cluster = &sets::cluster("deleted-and-lost", 1);
+    sets::roll_out(cluster, &sets::manifest(cluster, "db", &[]));
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    cluster.stead("backup sts/db --to disk").ok();
+    let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    cluster.sh("kubectl scale sts db --replicas 0 && kubectl wait pod/db-0 --for delete").ok();
+    cluster.sh(&format!("rm -r data/nodes/node-0/volumes/{volume} && kubectl scale sts db --replicas 1")).ok();
+    cluster.eventually("stead recover --dry-run --data-dir data | grep 'restore claim'");
+
+    cluster.sh("kubectl delete pvc data-db-0 --wait=false").ok();
+    let plan = cluster.stead("recover --dry-run").says("claim default/data-db-0 is being deleted");
+    assert!(!plan.contains("restore claim"), "{plan}");
+}
+
+#[test]
 fn a_restore_that_forgets_the_leader_needs_its_plan_named() {
     let cluster = &sets::cluster("forgotten-leader", 1);
     let mut set = sets::manifest(cluster, "db", &[]);

@@ -118,8 +118,9 @@ pub fn choose(
             let names = Vec::from_iter(of_pod.map(|(name, _)| key_of(name).name.to_string())).join(" ");
             remarks.push(format!(
                 "the other replicas of {application} keep their data. The restored one may fail to catch up with them, \
-                 or DAMAGE their data if it leads. If they have all data and fill an empty member, run `kubectl -n {} delete pvc {names} --wait=false` and \
-                 delete its pod instead; `stead restore {application}` takes all back",
+                 or DAMAGE their data if it leads. If they have all data and fill an empty member, run \
+                 `kubectl -n {} delete pvc {names} --wait=false`, delete its pod in the same way, and run \
+                 `stead recover` again; `stead restore {application}` takes all back",
                 own.application.namespace
             ));
         }
