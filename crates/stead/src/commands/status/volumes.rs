@@ -15,6 +15,7 @@ use stead_kinds::persistentvolume::moves::{FOLLOW_POD, Move, Phase};
 use stead_kinds::persistentvolume::replicas::DETAILS;
 use stead_kinds::stead::Phase as BackupPhase;
 use stead_kinds::stead::set_backup::BackupStatus;
+use stead_planner::claims::Claim;
 use stead_planner::history::History;
 
 const CLAIMS_NAMED_MAX: usize = 10;
@@ -34,8 +35,9 @@ pub struct Volume {
     pub state: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub safety: Option<stead_safety::Claim>,
+    /// Only its creation and its restores.
     #[serde(skip)]
-    history: History,
+    lifetime: Claim,
     /// Whether it moves or has replicas.
     #[serde(skip)]
     is_notable: bool,
@@ -107,8 +109,9 @@ impl Volume {
             Some("true") => "follows its pod",
             _ => WAITS,
         };
-        let history = History::of(claim);
-        let is_given_up = |time: Timestamp| history.gives_up(time);
+        let created = claim["metadata"]["creationTimestamp"].as_str().and_then(|time| time.parse().ok());
+        let lifetime = Claim { created, history: History::of(claim), ..Claim::default() };
+        let is_given_up = |time: Timestamp| lifetime.history.gives_up(time);
         Some(Volume {
             namespace: text(&claim["metadata"]["namespace"])?,
             claim: text(&claim["metadata"]["name"])?,
@@ -118,7 +121,7 @@ impl Volume {
             used_bytes: None,
             safety: None,
             last_backup: text(&of_volume[LAST_BACKUP]).filter(|time| !time.parse().is_ok_and(is_given_up)),
-            history,
+            lifetime,
             is_notable: notable.is_some(),
             is_undecided: notable.is_none() && plain == WAITS && of_claim[FOLLOW_POD].is_null(),
             state: notable.unwrap_or(plain.into()),
@@ -137,11 +140,12 @@ impl Volume {
     }
 
     /// Takes the time of the newest complete SetBackup with this claim, if that is later than the last backup of the
-    /// cluster. Backups of data that the claim has given up do not count.
+    /// cluster. Backups of an earlier claim with its name, and of data that the claim has given up, do not count.
     pub fn note_backups(&mut self, complete: &BTreeMap<String, Vec<BackupStatus>>) {
         let own = complete.get(&self.namespace).into_iter().flatten();
         let times = own.filter(|one| one.volume_of(&self.claim).is_some()).filter_map(|one| one.time());
-        let newest = times.filter(|time| !self.history.gives_up(*time)).max().map(|time| format!("{time:.0}"));
+        let is_own = |time: &Timestamp| self.lifetime.existed_at(*time) && !self.lifetime.gives_up(*time);
+        let newest = times.filter(is_own).max().map(|time| format!("{time:.0}"));
         self.last_backup = self.last_backup.take().max(newest);
     }
 }
@@ -181,6 +185,24 @@ mod tests {
     use stead_kinds::persistentvolume::directory::volume_of_existing;
 
     use super::*;
+
+    #[test]
+    fn the_last_backup_of_an_earlier_claim_counts_only_for_one_that_got_its_data() {
+        let stored = volume_of_existing("/v".as_ref(), "a", json!({"capacity": {"storage": "1Gi"}}));
+        let status = json!({"dataTime": "2027-01-01T00:00:00Z", "volumes": [{"claim": "data"}]});
+        let backups = BTreeMap::from([("n".to_owned(), vec![BackupStatus::of_value(&json!({"status": status}))])]);
+        for (created, restores, is_shown) in [
+            ("2026-12-31T00:00:00Z", "", true),
+            ("2027-01-02T00:00:00Z", "", false),
+            ("2027-01-02T00:00:00Z", "2027-01-01T00:00:00Z at 2027-01-02T00:00:00Z", true),
+        ] {
+            let mut claim = json!({"metadata": {"namespace": "n", "name": "data", "creationTimestamp": created}});
+            claim["metadata"]["annotations"] = json!({stead_planner::history::RESTORED: restores});
+            let mut volume = Volume::of(&claim, &stored, &[]).unwrap();
+            volume.note_backups(&backups);
+            assert_eq!(volume.last_backup.is_some(), is_shown, "{created} {restores}");
+        }
+    }
 
     #[test]
     fn the_state_names_a_node_that_cannot_serve() {
