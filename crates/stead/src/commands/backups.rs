@@ -155,7 +155,7 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
             (chosen.values().flatten().any(|one| std::ptr::eq(*one, entry)), "a restore takes it"),
             (point.form == Form::Undo, "what a restore has replaced"),
             (!point.scope.is_cluster() && saved_claims(entry).into_iter().any(is_replaced), "of an earlier claim"),
-            (saved_claims(entry).into_iter().any(may_be_empty), "a claim may be empty"),
+            (point.form != Form::Undo && saved_claims(entry).into_iter().any(may_be_empty), "a claim may be empty"),
             (is_given_up, "has data that was given up"),
             (lacks_volumes, "lacks volumes"),
             (point.damage.is_some(), "cannot be read"),
