@@ -56,15 +56,21 @@ impl Question {
             format!("`stead volume adopt {volume}` brings back a retained volume")
         } else if let Some(time) = self.last_backup {
             let end = Timestamp::from_second(time.as_second() + 1).unwrap_or(self.since);
-            let others =
-                if self.has_other_replicas { ", with the other replicas, which may have newer data" } else { "" };
-            format!("`stead restore {application} --before {end}` goes back to its last backup{others}")
+            let who = if self.has_other_replicas { "all replicas" } else { "it" };
+            format!("`stead restore {application} --before {end}` takes {who} back to its last backup")
         } else {
             format!("`stead backups {application}` shows whether a backup has that")
         };
-        let reason =
-            if self.has_other_replicas { "the other replicas have filled it" } else { "you meant to start over" };
-        format!("{way_back}; if {reason}, run `{}` and back up", self.command_to_accept())
+        let accept = self.command_to_accept();
+        // The other replicas may have writes that no backup has.
+        if self.has_other_replicas {
+            format!(
+                "if another replica has the data, let that one lead and fill the new claim, then run `{accept}` and \
+                 back up; otherwise {way_back}"
+            )
+        } else {
+            format!("{way_back}; if you meant to start over, run `{accept}` and back up")
+        }
     }
 
     fn command_to_accept(&self) -> String {

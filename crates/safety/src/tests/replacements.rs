@@ -19,7 +19,7 @@ fn no_backup_of_an_emptied_claim_reassures_until_its_owner_answers() {
     change(world, REPOSITORY, "far", json!({"spec": {"url": "s3://backups"}}));
     let metadata = json!({"creationTimestamp": at(200), "annotations": {EMPTIED: at(200)}});
     change(world, CLAIM, "data-db-1", json!({"metadata": metadata}));
-    assert!(advice(world).starts_with("`stead backups sts/db -n default` shows"));
+    assert!(advice(world).contains("otherwise `stead backups sts/db -n default` shows"));
 
     back_up(world, "before", 100, Some("far"));
     back_up(world, "between", 150, Some("far"));
@@ -27,9 +27,9 @@ fn no_backup_of_an_emptied_claim_reassures_until_its_owner_answers() {
     back_up(world, "after", 300, Some("far"));
     assert_eq!(
         advice(world),
-        "`stead restore sts/db -n default --before 1970-01-01T00:01:41Z` goes back to its last backup, with the other \
-         replicas, which may have newer data; if the other replicas have filled it, run `kubectl -n default annotate \
-         --overwrite pvc data-db-1 stead.local/may-start-empty=true` and back up"
+        "if another replica has the data, let that one lead and fill the new claim, then run `kubectl -n default \
+         annotate --overwrite pvc data-db-1 stead.local/may-start-empty=true` and back up; otherwise `stead restore \
+         sts/db -n default --before 1970-01-01T00:01:41Z` takes all replicas back to its last backup"
     );
     assert_eq!(outcomes(world)[2..], [Depends; 3]);
     assert_eq!(set(world).verdicts[3].as_of, None);
@@ -38,7 +38,7 @@ fn no_backup_of_an_emptied_claim_reassures_until_its_owner_answers() {
     let claim = json!({"namespace": "default", "name": "data-db-1", "uid": "deleted"});
     let spec = json!({"persistentVolumeReclaimPolicy": "Retain", "claimRef": claim});
     change(world, VOLUME, "old", json!({"spec": spec, "status": {"phase": "Released"}}));
-    assert!(advice(world).starts_with("`stead volume adopt old`"));
+    assert!(advice(world).contains("otherwise `stead volume adopt old`"));
 
     change(
         world,
