@@ -20,6 +20,7 @@ pub(crate) mod objects;
 mod owner_status;
 mod owners;
 pub mod part;
+mod placement;
 mod read_only;
 pub mod refill;
 mod renaming;
@@ -39,7 +40,6 @@ use stead_backup_format::static_volumes::StaticVolumes;
 use stead_backup_restic::{Member, RECORD};
 use stead_cli::flags::Restore;
 use stead_client::profile::DATA_DIR;
-use stead_file_tree::copy::sync_file_systems;
 use stead_host::named_disks::inheritance::Remains;
 use stead_host::named_disks::{arrivals, inheritance};
 use stead_host::workspace::Workspace;
@@ -56,6 +56,7 @@ use stead_serve::recovery::timeline::NEXT_TIMELINE;
 use stead_store_disk::exported;
 
 use self::objects::Changes;
+use self::placement::Move;
 use super::backup::repository::url_in;
 use super::catalog::assembly::Assembly;
 use super::catalog::{Catalog, Query, notes};
@@ -191,7 +192,11 @@ fn is_unused(directory: &Path, depth: usize) -> bool {
 fn remove_leftovers(data_dir: &Path) -> Result<()> {
     let data_dir = &data_dir.canonicalize()?;
     xfs_disk::mount(data_dir)?;
-    workspace::sweep(data_dir, &workspace::find(data_dir));
+    let workspaces = workspace::find(data_dir);
+    for name in &workspaces {
+        placement::take_back(data_dir, &data_dir.join(name))?;
+    }
+    workspace::sweep(data_dir, &workspaces);
     Ok(xfs_disk::remove_if_empty(data_dir)?)
 }
 
@@ -207,7 +212,7 @@ fn remove_empty_directories(data_dir: &Path) {
 struct Unpacked<'a> {
     data_dir: &'a Path,
     workspace: Workspace,
-    moves: Vec<(PathBuf, PathBuf)>,
+    moves: Vec<Move>,
     changes: Changes,
     /// The identity of each volume in the backup.
     identities: BTreeMap<String, SavedCopy>,
@@ -274,7 +279,7 @@ impl Unpacked<'_> {
             }
             return Ok(None);
         }
-        self.moves.push((place.clone(), last));
+        self.moves.push(Move { from: place.clone(), to: last });
         Ok(Some(place))
     }
 
@@ -369,14 +374,12 @@ fn unpack(
     objects::adapt(&record.join(exported::FILE), &unpacked.changes)?;
     statics.finish()?;
     let mut moves = unpacked.moves;
-    moves.extend([KEYS, exported::FILE].map(|name| (record.join(name), data_dir.join(name))));
+    let of_record = |name: &str| Move { from: record.join(name), to: data_dir.join(name) };
+    moves.extend([KEYS, exported::FILE].map(of_record));
     if record.join(NEXT_TIMELINE).exists() {
-        moves.push((record.join(NEXT_TIMELINE), data_dir.join(NEXT_TIMELINE)));
+        moves.push(of_record(NEXT_TIMELINE));
     }
-    moves.iter().try_for_each(|(from, to)| fs::rename(from, to).with_context(|| format!("make {}", to.display())))?;
-    sync_file_systems(moves.into_iter().map(|(_, to)| to))?;
-    fs::rename(record.join(SETTINGS), data_dir.join(SETTINGS))?;
-    sync_file_systems([data_dir.to_owned()])?;
+    placement::finish(data_dir, &unpacked.workspace.directory(), &moves)?;
     Ok((contents, completeness))
 }
 
