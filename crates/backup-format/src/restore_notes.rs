@@ -34,9 +34,23 @@ pub fn add(directory: &Path, notes: &Notes) -> Result<()> {
     stead_io::files::write_private(&directory.join(FILE), &serde_json::to_vec(&with_earlier(notes, &earlier))?)
 }
 
-/// The server and its commands write this file at the same time.
 pub fn add_to_data_dir(data_dir: &Path, notes: &Notes) -> Result<()> {
+    let _turn = take_turn(data_dir)?;
+    add(data_dir, notes)
+}
+
+/// Removes what a crash has left of a write.
+pub fn remove_unfinished(data_dir: &Path) -> Result<()> {
+    let _turn = take_turn(data_dir)?;
+    match fs::remove_file(stead_io::files::unfinished(&data_dir.join(FILE))) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+/// The server and its commands write the file in the data directory at the same time.
+fn take_turn(data_dir: &Path) -> Result<File> {
     let turn = File::create(data_dir.join(stead_client::RUN).join("restores.lock"))?;
     turn.lock()?;
-    add(data_dir, notes)
+    Ok(turn)
 }

@@ -6,7 +6,7 @@
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
@@ -16,7 +16,7 @@ pub fn write_private(path: &Path, bytes: &[u8]) -> Result<()> {
     if fs::read(path).is_ok_and(|kept| kept == bytes) {
         return sync_parent(path).with_context(|| format!("sync {}", path.display()));
     }
-    let fresh = path.with_extension("new");
+    let fresh = unfinished(path);
     let mut file = fs::OpenOptions::new()
         .write(true)
         .create(true)
@@ -31,6 +31,11 @@ pub fn write_private(path: &Path, bytes: &[u8]) -> Result<()> {
     }
     written.with_context(|| format!("write {}", fresh.display()))?;
     rename(&fresh, path)
+}
+
+/// Where [`write_private`] has a file until it is complete.
+pub fn unfinished(path: &Path) -> PathBuf {
+    path.with_extension("new")
 }
 
 /// Renames a synced file, and syncs the directory.

@@ -27,6 +27,8 @@ pub async fn keep(server: Arc<Server>, data_dir: PathBuf) {
             sender.notify_one();
         }
     }));
+    // The next write would replace it, but none may come.
+    let _ = tokio::task::block_in_place(|| restore_notes::remove_unfinished(&data_dir));
     loop {
         let objects = server.plane.head().store.snapshot.clone();
         let written = tokio::task::block_in_place(|| write(&objects, &data_dir));

@@ -209,6 +209,10 @@ fn the_copy_that_a_claim_has_kept_or_got_back_is_not_given_up() {
 #[test]
 fn objects_are_not_restored_unasked_if_the_record_of_choices_is_damaged() {
     let cluster = &with_database("damaged-notes");
+    cluster.sh("stead down --data-dir data && echo half > data/.stead-restores.new").ok();
+    cluster.start("").ok();
+    cluster.eventually("! [ -e data/.stead-restores.new ]");
+    runs_with(cluster, "node-0", "monday");
     cluster.sh("mkdir archives && stead backup --volumes --to archives --data-dir data").ok();
     cluster.sh("stead down --data-dir data && echo damage > data/.stead-restores.json").ok();
     let refused = cluster.sh("stead restore archives/*.tar.gz --keep-volumes --data-dir data").fails();
