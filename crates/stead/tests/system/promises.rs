@@ -136,6 +136,9 @@ impl Run<'_> {
             Deed::Reinstall => {
                 cluster.kubectl("-n shop delete sts,pvc --all").ok();
                 self.install();
+                // Nothing is promised for new claims until their owner has accepted them.
+                let accept = "annotate --overwrite pvc data-db-0 wal-db-0 stead.local/may-start-empty=true";
+                cluster.eventually(&format!("kubectl -n shop {accept}"));
             }
         }
         self.write();
