@@ -500,16 +500,25 @@ fn one_of_a_thousand_services_changes_without_the_others() {
         let web = service(&vip, &[endpoint(i, 1), endpoint(i, 2), endpoint(i, 3)]);
         rules.ports.extend(ruleset(&[(&format!("web-{i}"), &web)]).ports);
     }
-    let began = Instant::now();
+    // The kernel gives each new table and rule a new handle.
+    let handles = || {
+        with_runtime(async {
+            let nft: Connection<Nftables> = Connection::new_in(machine.host.as_fd()).unwrap();
+            let table = nft.list_tables().await.unwrap().remove(0);
+            let rules = nft.list_rules(table.name.as_str(), table.family).await.unwrap();
+            BTreeSet::from_iter(rules.iter().map(|rule| (table.handle, rule.handle)))
+        })
+    };
     network.apply(V4, &rules).unwrap();
-    let all = began.elapsed();
+    let before = handles();
     let changed = service("10.96.4.1", &[endpoint(7, 1)]);
     rules.ports.extend(ruleset(&[("web-0", &changed)]).ports);
-    let began = Instant::now();
     network.apply(V4, &rules).unwrap();
-    let one = began.elapsed();
-    println!("1000 services {all:?}, one of them {one:?}");
-    assert!(one < all / 4, "one change costs {one:?}, all {all:?}");
+    let after = handles();
+    let rules_of_one = before.len() / 1000;
+    let removed = before.difference(&after).count();
+    let added = after.difference(&before).count();
+    assert!(removed == rules_of_one && (1..=rules_of_one).contains(&added), "-{removed} +{added} of {}", before.len());
 }
 
 #[test]
