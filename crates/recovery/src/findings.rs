@@ -88,6 +88,8 @@ pub struct Volume {
     pub kind: VolumeKind,
     /// Whether its node reports that the directory is gone.
     pub is_missing: bool,
+    /// Such a claim only waits for the end of its pod, and would take restored data with it.
+    pub is_claim_deleted: bool,
     /// Another node that has a directory of it.
     pub copy_on: Option<String>,
     /// Another node with a later copy, which the controller gives to the claim.

@@ -290,6 +290,12 @@ impl<'a> Planner<'a> {
                 "has a copy of unknown age on node {other}: `stead volume adopt {name} --node {other}` uses it; move \
                  that directory away to get the backup"
             ),
+            _ if volume.is_claim_deleted => {
+                return self.plan.remarks.push(format!(
+                    "claim {claim} is being deleted, so its volume is not restored. Once its pod is gone, \
+                     `stead restore pvc/{claim_name} -n {namespace}` looks for a backup of it"
+                ));
+            }
             (_, None, None) if !self.found.unreadable.is_empty() => format!(
                 "is in no backup that could be read, so its pods wait: mount or repair {} and run this again, \
                  {get_it_back}, or {NAME_A_BACKUP}",

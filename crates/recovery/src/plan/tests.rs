@@ -97,6 +97,23 @@ fn a_backup_is_the_last_source_of_a_volume() {
 }
 
 #[test]
+fn a_claim_that_is_being_deleted_gets_no_backup_but_its_copies_are_named() {
+    let with = |change: fn(&mut Volume)| {
+        let mut found = site(Here::Works, [Answers, Answers, Silent]);
+        found.volumes[3].is_claim_deleted = true;
+        change(&mut found.volumes[3]);
+        format!("{} {}", outline(&found, &[]), plan(&found, &Wishes::default()).remarks.join(" "))
+    };
+    assert!(with(|_| {}).starts_with("-d claim shop/d is being deleted"));
+    assert!(with(|one| one.copy_on = Some("b".into())).contains("has a copy of unknown age on node b"));
+    assert!(with(|one| one.moved_to = Some("b".into())).contains("has moved to node b"));
+    let orphan = |one: &mut Volume| one.orphan = Some(Orphan { node: "b".into(), directory: "pvc-2".into() });
+    assert!(with(orphan).contains("has other data on node b"));
+    let replica = |one: &mut Volume| one.kind = VolumeKind::Replicated { peer: Some("b".into()), is_in_sync: false };
+    assert!(with(replica).contains("stead volume promote"));
+}
+
+#[test]
 fn a_machine_that_has_joined_with_a_new_disk_gets_its_volumes_back() {
     let mut found = site(Here::Works, [Answers; 3]);
     found.volumes[3].is_missing = true;

@@ -105,6 +105,12 @@ fn a_recovery_restores_nothing_into_a_claim_that_is_being_deleted() {
     cluster.sh("kubectl delete pvc data-db-0 --wait=false").ok();
     let plan = cluster.stead("recover --dry-run").says("claim default/data-db-0 is being deleted");
     assert!(!plan.contains("restore claim"), "{plan}");
+
+    cluster.sh("stead node add --data-dir data && kubectl wait node/node-1 --for condition=Ready").ok();
+    let copy = format!("data/nodes/node-1/volumes/{volume}");
+    cluster.sh(&format!("mkdir -p {copy} && echo rows > {copy}/table")).ok();
+    let plan = cluster.stead("recover --dry-run");
+    assert!(plan.to_string().contains(&format!("stead volume adopt {volume} --node node-1")), "{plan}");
 }
 
 #[test]

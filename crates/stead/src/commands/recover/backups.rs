@@ -88,7 +88,9 @@ pub fn choose(
     catalog.histories().add_to(&mut claims);
     let chosen = plan(&catalog.points(), &claims, &|claim| lost.contains(claim));
     let mut remarks = catalog.remarks(&chosen);
-    let is_plain = |volume: &&Volume| matches!(volume.kind, VolumeKind::Directory | VolumeKind::Replaced(_));
+    let is_plain = |volume: &&Volume| {
+        !volume.is_claim_deleted && matches!(volume.kind, VolumeKind::Directory | VolumeKind::Replaced(_))
+    };
     let plain: BTreeSet<String> = volumes.iter().filter(is_plain).map(|volume| volume.claim.clone()).collect();
     let mut groups = BTreeSet::new();
     let mut risk = catalog.risk(&chosen);

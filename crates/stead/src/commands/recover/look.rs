@@ -13,7 +13,6 @@ use stead_host::named_disks::{self, NamedDisk, arrivals};
 use stead_host::workspace::Workspace;
 use stead_io::etcd_status::{Member, MemberState};
 use stead_kinds::persistentvolume::identity::NOTICE;
-use stead_planner::claims::key_of;
 use stead_planner::copies::Arrival;
 use stead_planner::machines::Machines;
 use stead_recovery::findings::{Findings, Here, Reach, Volume};
@@ -75,10 +74,7 @@ impl Look {
         let remains = found.machines.iter().filter(|machine| !wishes.counts_as_lost(machine));
         let remains = BTreeSet::from_iter(remains.map(|machine| machine.name.clone()));
         let lost = found.volumes.iter().filter(|volume| volume.is_missing || !remains.contains(&volume.node));
-        let mut lost = lost.map(|volume| volume.claim.clone()).collect();
-        if objects.is_live {
-            leave_out_deleted_claims(Client::new(dir), &mut found, &mut lost)?;
-        }
+        let lost = lost.filter(|volume| !volume.is_claim_deleted).map(|volume| volume.claim.clone()).collect();
         backups::choose(&mut catalog, &objects, &mut found, &lost, &remains)?;
         if found.here == Here::Works && asked.backup.is_none() {
             doubt_backups(&mut found, wishes, &listed);
@@ -166,23 +162,6 @@ impl Look {
         let obstacles = Vec::from_iter(assembly.obstacles);
         Ok(Look { found, catalog, obstacles, flags, notices: Vec::new() })
     }
-}
-
-/// Such a claim only waits for the end of its pod, and would take the restored data with it.
-fn leave_out_deleted_claims(client: Client, found: &mut Findings, lost: &mut BTreeSet<String>) -> Result<()> {
-    for claim in lost.clone() {
-        let key = key_of(&claim);
-        if client.object(&key)?.is_some_and(|object| object["metadata"]["deletionTimestamp"].is_string()) {
-            lost.remove(&claim);
-            found.volumes.retain(|volume| volume.claim != claim);
-            found.remarks.push(format!(
-                "claim {claim} is being deleted, so its volume is not restored. Once its pod is gone, \
-                 `stead restore pvc/{} -n {}` looks for a backup of it",
-                key.name, key.namespace
-            ));
-        }
-    }
-    Ok(())
 }
 
 /// A restore gives up all later data of its claim, so its user has to know where Stead could not look for that.

@@ -12,7 +12,7 @@ use stead_client::Client;
 use stead_control::facts::ordinal::ordinal_in;
 use stead_control::facts::volume::claim_of;
 use stead_control::facts::{cluster, list};
-use stead_control::names::{NAMESPACE, NODE, REPOSITORY, SECRET, STATEFUL_SET, VOLUME};
+use stead_control::names::{CLAIM, NAMESPACE, NODE, REPOSITORY, SECRET, STATEFUL_SET, VOLUME};
 use stead_host::named_disks::inheritance::ORPHAN_INFIX;
 use stead_json::Value;
 use stead_kinds::persistentvolume::replicas::Replicas;
@@ -46,7 +46,7 @@ impl Objects {
     pub fn of_running(data_dir: &Path) -> Result<Objects> {
         let client = Client::new(data_dir);
         let mut values = Vec::new();
-        for kind in [NODE, VOLUME] {
+        for kind in [NODE, VOLUME, CLAIM] {
             values.extend(client.objects(kind, "")?.into_iter().map(|value| (kind.to_owned(), value)));
         }
         Ok(Objects {
@@ -117,6 +117,7 @@ impl Objects {
             node: stead_node::node_of_directory(volume)?,
             kind,
             is_missing: directory::is_made(volume) && directory::error(volume).is_some(),
+            is_claim_deleted: self.snapshot.get(&claim).is_some_and(|claim| claim.meta.is_deleting()),
             ..Volume::default()
         })
     }
