@@ -146,12 +146,10 @@ pub fn from_place(asked: &Restore, chosen: Option<&Catalog>, guard: Guard) -> Re
     remove_leftovers(data_dir)?;
     ensure!(is_unused(data_dir, MOUNT_DEPTH), "{name} is not empty; name another directory with --data-dir");
     fs::File::create(data_dir.join(UNFINISHED_RESTORE))?;
-    let outcome = unpack(asked, chosen, disk.as_ref(), guard).inspect_err(|_| {
-        let _ = remove_leftovers(data_dir);
-        remove_empty_directories(data_dir);
-    });
+    // If its files cannot be removed now, the mark stays for the next restore or `stead delete`.
+    let (backup, completeness) =
+        unpack(asked, chosen, disk.as_ref(), guard).inspect_err(|_| drop(remove_unfinished(data_dir)))?;
     let _ = fs::remove_file(data_dir.join(UNFINISHED_RESTORE));
-    let (backup, completeness) = outcome?;
     backup.manifest.volumes.iter().filter(|volume| volume.is_notable()).for_each(|volume| complain!("stead: {volume}"));
     if !backup.manifest.has_volumes && backup.objects.keys().any(|key| key.kind == stead_control::names::VOLUME) {
         complain!(
@@ -170,11 +168,15 @@ pub fn give_up(data_dir: &Path) -> Result<()> {
     let name = data_dir.display();
     let turn = fs::File::open(data_dir)?;
     ensure!(turn.try_lock().is_ok(), "a restore into {name} is under way, so nothing is deleted");
-    remove_leftovers(data_dir)?;
-    remove_empty_directories(data_dir);
-    fs::remove_file(data_dir.join(UNFINISHED_RESTORE))?;
+    remove_unfinished(data_dir)?;
     crate::tell!("the files of the unfinished restore into {name} are removed");
     Ok(())
+}
+
+fn remove_unfinished(data_dir: &Path) -> Result<()> {
+    remove_leftovers(data_dir)?;
+    remove_empty_directories(data_dir);
+    Ok(fs::remove_file(data_dir.join(UNFINISHED_RESTORE))?)
 }
 
 /// Whether a directory has nothing but empty directories, down to a depth.
@@ -379,7 +381,7 @@ fn unpack(
     if record.join(NEXT_TIMELINE).exists() {
         moves.push(of_record(NEXT_TIMELINE));
     }
-    placement::finish(data_dir, &unpacked.workspace.directory(), &moves)?;
+    placement::finish(data_dir, unpacked.workspace, &moves)?;
     Ok((contents, completeness))
 }
 

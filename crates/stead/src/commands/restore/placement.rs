@@ -12,6 +12,7 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use stead_backup_restic::RECORD;
 use stead_file_tree::copy::sync_file_systems;
+use stead_host::workspace::Workspace;
 use stead_io::files;
 
 use super::SETTINGS;
@@ -25,11 +26,12 @@ pub struct Move {
     pub to: PathBuf,
 }
 
-/// Makes these moves, and then that of the settings. A failure takes them back.
-pub fn finish(data_dir: &Path, workspace: &Path, moves: &[Move]) -> Result<()> {
-    let outcome = move_contents(data_dir, workspace, moves).and_then(|()| move_settings(data_dir, workspace));
+/// Makes these moves, and then that of the settings. A failure leaves the workspace to [`take_back`], as a kill does.
+pub fn finish(data_dir: &Path, workspace: Workspace, moves: &[Move]) -> Result<()> {
+    let directory = workspace.directory();
+    let outcome = move_contents(data_dir, &directory, moves).and_then(|()| move_settings(data_dir, &directory));
     if outcome.is_err() {
-        let _ = take_back(data_dir, workspace);
+        workspace.hand_over();
     }
     outcome
 }
@@ -83,7 +85,7 @@ pub fn take_back(data_dir: &Path, workspace: &Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use stead_host::workspace::{Workspace, volumes_directory};
+    use stead_host::workspace::volumes_directory;
 
     use super::*;
 
@@ -119,6 +121,11 @@ mod tests {
             restore
         }
 
+        fn finish(&self) -> Result<()> {
+            let name = self.workspace.file_name().unwrap().to_str().unwrap();
+            finish(&self.data_dir, Workspace::join(&self.data_dir, name).unwrap(), &self.moves)
+        }
+
         fn placed_after_taking_back(&self) -> Vec<bool> {
             take_back(&self.data_dir, &self.workspace).unwrap();
             self.moves.iter().map(|one| one.to.join("rows").exists()).collect()
@@ -141,7 +148,8 @@ mod tests {
     #[test]
     fn a_finished_restore_keeps_its_volumes_even_if_the_settings_get_lost() {
         let restore = Restore::unpacked();
-        finish(&restore.data_dir, &restore.workspace, &restore.moves).unwrap();
+        move_contents(&restore.data_dir, &restore.workspace, &restore.moves).unwrap();
+        move_settings(&restore.data_dir, &restore.workspace).unwrap();
         fs::remove_file(restore.data_dir.join(SETTINGS)).unwrap();
         assert_eq!(restore.placed_after_taking_back(), [true, true]);
     }
@@ -154,11 +162,12 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_takes_back_the_earlier_moves_and_spares_what_was_in_the_way() {
+    fn the_moves_before_a_failure_can_be_taken_back_but_not_what_was_in_the_way() {
         let restore = Restore::unpacked();
         fs::create_dir(&restore.moves[1].to).unwrap();
         fs::write(restore.moves[1].to.join("rows"), "of today").unwrap();
-        assert!(finish(&restore.data_dir, &restore.workspace, &restore.moves).is_err());
+        assert!(restore.finish().is_err());
+        assert_eq!(restore.placed_after_taking_back(), [false, true]);
         fs::remove_dir_all(&restore.moves[1].from).unwrap();
         assert_eq!(restore.placed_after_taking_back(), [false, true]);
     }
