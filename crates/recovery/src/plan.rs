@@ -247,22 +247,30 @@ impl<'a> Planner<'a> {
             return;
         }
         let Volume { name, claim, node, .. } = volume;
+        let (namespace, claim_name) = claim.split_once('/').unwrap_or_default();
+        if volume.is_claim_deleted {
+            self.plan.remarks.push(format!(
+                "claim {claim} is being deleted, so no backup is restored into it, and its volume goes with its pod \
+                 unless it has the policy Retain. After that, `stead restore pvc/{claim_name} -n {namespace}` looks \
+                 for a backup"
+            ));
+        }
         if let Some(other) = &volume.moved_to {
             let remark =
                 format!("claim {claim} has moved to node {other} since the backup, and goes on with its data there");
             return self.plan.remarks.push(remark);
         }
+        let way_to_backup = if volume.is_claim_deleted { "" } else { "; move that directory away to get the backup" };
         if let Some(Orphan { node, directory }) = &volume.orphan {
             let other_way = match volume.backup.as_ref().and_then(|backup| backup.id.as_ref()) {
-                Some(id) => format!("add --backup {id} to `stead recover`"),
-                None => "move that directory away".into(),
+                Some(id) => format!("; add --backup {id} to `stead recover` to get the backup"),
+                None => way_to_backup.into(),
             };
             return self.plan.obstacles.push(format!(
                 "claim {claim} has other data on node {node}, which may be newer than any backup: \
-                 `stead volume adopt {directory} --node {node}` uses it; {other_way} to get the backup"
+                 `stead volume adopt {directory} --node {node}` uses it{other_way}"
             ));
         }
-        let (namespace, claim_name) = claim.split_once('/').unwrap_or_default();
         let get_it_back = if self.is_gone(node) {
             format!("bring node {node} back with its disk")
         } else {
@@ -287,15 +295,10 @@ impl<'a> Planner<'a> {
                 return self.plan.remarks.push(remark);
             }
             (_, Some(other), _) => format!(
-                "has a copy of unknown age on node {other}: `stead volume adopt {name} --node {other}` uses it; move \
-                 that directory away to get the backup"
+                "has a copy of unknown age on node {other}: `stead volume adopt {name} --node {other}` uses \
+                 it{way_to_backup}"
             ),
-            _ if volume.is_claim_deleted => {
-                return self.plan.remarks.push(format!(
-                    "claim {claim} is being deleted, so its volume is not restored. Once its pod is gone, \
-                     `stead restore pvc/{claim_name} -n {namespace}` looks for a backup of it"
-                ));
-            }
+            _ if volume.is_claim_deleted => return,
             (_, None, None) if !self.found.unreadable.is_empty() => format!(
                 "is in no backup that could be read, so its pods wait: mount or repair {} and run this again, \
                  {get_it_back}, or {NAME_A_BACKUP}",

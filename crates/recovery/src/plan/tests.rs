@@ -102,7 +102,9 @@ fn a_claim_that_is_being_deleted_gets_no_backup_but_its_copies_are_named() {
         let mut found = site(Here::Works, [Answers, Answers, Silent]);
         found.volumes[3].is_claim_deleted = true;
         change(&mut found.volumes[3]);
-        format!("{} {}", outline(&found, &[]), plan(&found, &Wishes::default()).remarks.join(" "))
+        let said = format!("{} {}", outline(&found, &[]), plan(&found, &Wishes::default()).remarks.join(" "));
+        assert!(said.contains("claim shop/d is being deleted") && !said.contains("to get the backup"), "{said}");
+        said
     };
     assert!(with(|_| {}).starts_with("-d claim shop/d is being deleted"));
     assert!(with(|one| one.copy_on = Some("b".into())).contains("has a copy of unknown age on node b"));

@@ -1,8 +1,8 @@
 //! `stead volume adopt`: gives a directory without a claim to a new one, or chooses among the copies of a volume.
 //!
 //! Guarantees: it writes only objects, and can be repeated after an interruption. An orphan gets the policy Retain.
-//! The data that the claim had before is kept. One write to the volume has both the choice and the note for the claim's
-//! history, so an interruption leaves both or neither.
+//! The data that the claim had before is kept, and no copy goes to a claim that is being deleted. One write to the
+//! volume has both the choice and the note for the claim's history, so an interruption leaves both or neither.
 
 use std::fs::File;
 use std::path::Path;
@@ -98,11 +98,28 @@ pub(super) fn take_turn(client: Client) -> Result<File> {
 
 /// Gives a claim another copy of its volume.
 fn change_copy(client: Client, claim: &Key, chosen: &Data, volume: &Value, all: &[Data]) -> Result<()> {
+    refuse_deleted_claim(client, claim, chosen)?;
     let note = note_of_choice(client, claim, chosen, volume, all)?;
     let mut patch = choice(volume, chosen, all);
     attach(&mut patch, &note);
     client.patch_object(&Key::new(VOLUME, "", &chosen.directory), &patch)?;
     deliver(client, claim, note)
+}
+
+/// The change would end the last pod of such a claim, and the policy Delete would then remove the chosen copy.
+fn refuse_deleted_claim(client: Client, claim: &Key, chosen: &Data) -> Result<()> {
+    if client.object(claim)?.is_some_and(|object| object["metadata"]["deletionTimestamp"].is_null()) {
+        return Ok(());
+    }
+    let Data { directory, node, .. } = chosen;
+    let retain = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
+    client.patch_object(&Key::new(VOLUME, "", directory), &retain)?;
+    bail!(
+        "claim {} is being deleted, so it cannot take this copy. Its volume now has the policy Retain, which keeps the \
+         data. Delete the claim's pods, and once the claim is gone or made anew, run `stead volume adopt {directory} \
+         --node {node}`",
+        name_of(claim)
+    )
 }
 
 /// Chooses the second copy of a claim, if this node has one.
