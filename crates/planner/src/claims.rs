@@ -57,6 +57,16 @@ impl Claim {
         self.history.gives_up(time) || !self.existed_at(time) && self.of_namesakes.gives_up(time)
     }
 
+    /// See [`History::rejects`].
+    pub fn rejects(&self, time: Timestamp) -> bool {
+        self.history.rejects(time) || self.of_namesakes.rejects(time)
+    }
+
+    /// Whether its set has created it empty in the place of another, and it has got neither older data nor an answer.
+    pub fn is_emptied(&self) -> bool {
+        self.beginning == Beginning::Emptied && !self.is_heir()
+    }
+
     /// What its user would protect and restore: for the pods of an operator, their outermost owner.
     pub fn whole(&self) -> &Target {
         match self.owners.last() {

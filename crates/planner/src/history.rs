@@ -116,6 +116,11 @@ impl History {
         self.in_force().iter().any(|restore| restore.to < time && time < restore.at)
     }
 
+    /// The same, but without the changes to data of an unknown time, which give up all earlier backups alike.
+    pub fn rejects(&self, time: Timestamp) -> bool {
+        History(self.0.iter().filter(|restore| restore.to != Timestamp::UNIX_EPOCH).cloned().collect()).gives_up(time)
+    }
+
     /// The time of the oldest data that the claim has got.
     pub fn origin(&self) -> Option<Timestamp> {
         self.in_force().last().map(|restore| restore.to)

@@ -270,6 +270,8 @@ struct Flaws {
     lacking_of_pod: usize,
     has_failed_drill: bool,
     is_given_up: bool,
+    /// Tells the points apart when an adoption has given up all of them.
+    is_rejected: bool,
     is_of_earlier_claim: bool,
     is_misdated: bool,
     lacks_replicas: bool,
@@ -277,11 +279,13 @@ struct Flaws {
 
 impl Flaws {
     fn of(point: &Point, group: &[Member], together: &[&Member]) -> Flaws {
+        let gives_up = |member: &&Member| member.claim.gives_up(point.time);
         Flaws {
             is_damaged: group.iter().any(|member| point.is_damaged_for(member.name)),
             lacking_of_pod: group.iter().filter(|member| !member.is_in(point)).count(),
             has_failed_drill: point.has_failed_drill(),
-            is_given_up: group.iter().any(|member| member.claim.gives_up(point.time)),
+            is_given_up: group.iter().any(|member| gives_up(&member)),
+            is_rejected: group.iter().filter(gives_up).any(|member| member.claim.rejects(point.time)),
             is_of_earlier_claim: group.iter().any(|member| member.is_in(point) && !member.claim.existed_at(point.time)),
             is_misdated: point.is_misdated,
             lacks_replicas: together.iter().any(|member| point.lacks(member.name)),

@@ -159,6 +159,14 @@ fn the_restores_of_earlier_claims_give_up_backups_and_prove_none_to_be_the_heirs
 }
 
 #[test]
+fn an_adoption_of_unknown_age_does_not_revive_what_a_restore_has_given_up() {
+    let restore = |to, when| Restore { to: at(to), at: at(when), left: None };
+    let mut one = claims("db", "data-0");
+    one.get_mut("data-0").unwrap().history = History::default().with(restore(1, 3)).with(restore(0, 4));
+    assert_eq!(outline(&[point(1, ALL), point(2, ALL)], &one, ALL), "data-0@1(Undone) 2:Undone");
+}
+
+#[test]
 fn an_earlier_claim_of_the_name_counts_only_if_it_was_restored() {
     let points = [point(1, ALL), point(2, ALL)];
     let mut one = claims("db", "data-0");

@@ -150,6 +150,7 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
         let may_be_empty = |(name, created): (&String, jiff::Timestamp)| {
             let live = catalog.live.get(name).filter(|live| live.created == Some(created));
             live.is_some_and(|live| may_be_empty_at(point.time, live, in_question.contains(name.as_str())))
+                || point.claims.get(name).is_some_and(|saved| saved.is_emptied())
         };
         let notes = [
             (chosen.values().flatten().any(|one| std::ptr::eq(*one, entry)), "a restore takes it"),

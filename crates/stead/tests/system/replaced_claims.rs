@@ -133,3 +133,42 @@ fn a_claim_that_is_made_for_its_retained_volume_is_no_problem() {
     cluster.eventually("kubectl -n shop wait pod/db-1 --for condition=Ready");
     cluster.stead("status --check").ok();
 }
+
+#[test]
+fn adoptions_lose_no_copy_and_revive_no_empty_backup() {
+    let cluster = &protected("adopted-heir");
+    let newest = "stead backups sts/db -n shop -o json --data-dir data | jq -r 'last(.. | .name? // empty)'";
+    let full = cluster.sh(newest).ok().trim().to_owned();
+    cluster.sh("kubectl -n shop delete pvc data-db-0 --wait=false && kubectl -n shop delete pod db-0").ok();
+    cluster.eventually("kubectl -n shop exec db-0 -- test ! -e /data/orders");
+    cluster.wait("pod/db-0 -n shop", "condition=Ready");
+    cluster.stead("backup --to disk").ok();
+    let empty = cluster.sh(newest).ok().trim().to_owned();
+    cluster.stead(&format!("restore sts/db -n shop --backup {full} --yes")).ok();
+    cluster.eventually("kubectl -n shop exec db-0 -- mv /data/orders /data/later-orders");
+
+    cluster.sh("stead node add --data-dir data && kubectl wait node/node-1 --for condition=Ready").ok();
+    let volume = cluster.value("pvc data-db-0 -n shop", "{.spec.volumeName}");
+    let carry = |from: &str, to: &str| {
+        let target = format!("data/nodes/{to}/volumes");
+        cluster.sh(&format!("mkdir -p {target} && mv data/nodes/{from}/volumes/{volume} {target}")).ok();
+        format!("volume adopt {volume} --node {to} --yes")
+    };
+    let check = || {
+        cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/later-orders");
+        cluster.stead("restore sts/db -n shop --dry-run").says(&format!("data-db-0, from backup {full}"));
+        cluster.stead(&format!("restore sts/db -n shop --backup {empty} --dry-run")).says("may be EMPTY");
+        cluster.stead("backups sts/db -n shop").says("a claim may be empty");
+    };
+    cluster.stead(&carry("node-0", "node-1")).ok();
+    cluster.eventually("kubectl -n shop get pod db-0 -o wide | grep 'Running.*node-1'");
+    check();
+
+    let adopt = carry("node-1", "node-0");
+    cluster.kubectl("-n shop delete pvc data-db-0 --wait=false").ok();
+    assert!(cluster.stead(&adopt).fails().contains("claim shop/data-db-0 is being deleted"));
+    cluster.kubectl("-n shop delete pod db-0").ok();
+    cluster.eventually("kubectl -n shop exec db-0 -- test ! -e /data/later-orders");
+    cluster.stead(&adopt).ok();
+    check();
+}

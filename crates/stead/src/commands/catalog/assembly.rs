@@ -19,7 +19,7 @@ use stead_kinds::defaulting::put;
 use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
 use stead_kinds::stead::repository::RepositoryStatus;
 use stead_planner::application::objects_of;
-use stead_planner::claims::{Claims, join_application, key_of};
+use stead_planner::claims::{Claim, Claims, join_application, key_of};
 use stead_planner::history::{RESTORED, Restore};
 use stead_planner::plan::{Doubt, PassedOver, Plan, Source, claims_of, plan};
 use stead_planner::point::{Form, MIXED, Point};
@@ -186,13 +186,17 @@ impl Catalog {
         let mut claims = BTreeMap::new();
         for (claim, source) in &plan.sources {
             let has_earlier = |one: &PassedOver| one.why == Doubt::OfEarlierClaim && one.point.held.contains_key(claim);
+            // The planner sees no earlier backup beside a named one, and does not doubt a claim that has older data.
+            let is_beyond_planner =
+                self.query.backup.is_some() || matches!(source.doubt, Some(Doubt::Undone | Doubt::OfEarlierClaim));
+            let was_emptied = is_beyond_planner && source.point.claims.get(claim).is_some_and(Claim::is_emptied);
             if plan.passed_over.iter().any(has_earlier)
                 && let Some(saved) = &self.entry_of(source.point).saved
                 && saved.has_started_empty(claim)
                 && saved.has_unready_pod(claim)
             {
                 claims.insert(claim, "its pod was not ready");
-            } else if plan.replacements.contains(claim) {
+            } else if plan.replacements.contains(claim) || was_emptied {
                 claims.insert(claim, "has only what it got since");
             }
         }
