@@ -33,8 +33,9 @@ pub struct Question {
     since: Timestamp,
     /// Later backups may be from between the deletion and the new claim, and have neither.
     last_backup: Option<Timestamp>,
-    /// The volume of a deleted claim.
+    /// The volume of the claim that was deleted last.
     retained: Option<String>,
+    is_all_retained: bool,
     has_other_replicas: bool,
 }
 
@@ -52,7 +53,7 @@ impl Question {
     /// How to get the old data, and how to go on without it.
     pub fn next(&self) -> String {
         let application = self.application.arguments();
-        let way_back = if let Some(volume) = &self.retained {
+        let mut way_back = if let Some(volume) = self.retained.as_ref().filter(|_| self.is_all_retained) {
             format!("`stead volume adopt {volume}` brings back a retained volume")
         } else if let Some(time) = self.last_backup {
             let end = Timestamp::from_second(time.as_second() + 1).unwrap_or(self.since);
@@ -61,6 +62,10 @@ impl Question {
         } else {
             format!("`stead backups {application}` shows whether a backup has that")
         };
+        if let Some(volume) = self.retained.as_ref().filter(|_| !self.is_all_retained) {
+            way_back +=
+                &format!(" (`stead volume adopt {volume}` brings back a retained volume, but not all have one)");
+        }
         let accept = self.command_to_accept();
         // The other replicas may have writes that no backup has.
         if self.has_other_replicas {
@@ -112,6 +117,7 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
                 since: names.iter().filter_map(|name| claims[*name].created).min().unwrap_or_default(),
                 last_backup: names.iter().filter_map(|name| last_backup(name)).min(),
                 retained: retained_volume(objects, &names),
+                is_all_retained: names.iter().all(|name| retained_volume(objects, &[name]).is_some()),
                 has_other_replicas: has_other_replicas(&claims, application, &names),
             });
         }
@@ -138,15 +144,14 @@ fn has_other_replicas(claims: &Claims, application: &Target, in_question: &[&str
 fn retained_volume(objects: &Snapshot, claims: &[&str]) -> Option<String> {
     let mut released = Vec::new();
     for object in objects.list(VOLUME, "") {
-        if volume::claim_of(object).is_some_and(|claim| claims.contains(&name_of(&claim).as_str())) {
-            let value = object.value();
-            if value["status"]["phase"] == "Released" && value["spec"]["persistentVolumeReclaimPolicy"] == "Retain" {
-                released.push(object);
-            }
+        if volume::claim_of(object).is_some_and(|claim| claims.contains(&name_of(&claim).as_str()))
+            && let Some(time) = volume::retained_since(&object.value())
+        {
+            released.push((time, object));
         }
     }
-    let newest = released.into_iter().max_by_key(|object| object.meta.creation_timestamp)?;
-    Some(newest.key.name.to_string())
+    let (_, last) = released.into_iter().max_by_key(|(time, object)| (*time, object.meta.creation_timestamp))?;
+    Some(last.key.name.to_string())
 }
 
 /// The times of the backups with each claim, by `NAMESPACE/NAME`.

@@ -1,7 +1,9 @@
 //! Accessors for claims, volumes and storage classes.
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use stead_api::{Key, Object};
+use stead_json::Value;
 
 use crate::facts::names::{CLAIM, NODE, SET_BACKUP, SET_RESTORE, SNAPSHOT, VOLUME};
 use crate::facts::state::SELECTED_NODE;
@@ -78,4 +80,12 @@ pub fn cloned_from(claim: &Object) -> Option<Key> {
     let is_claim = source.kind == "PersistentVolumeClaim" && source.api_group.as_deref().unwrap_or_default().is_empty();
     let is_near = source.namespace.as_deref().is_none_or(|namespace| *namespace == *claim.key.namespace);
     (is_claim && is_near).then(|| Key::new(claim.key.kind, &claim.key.namespace, &source.name))
+}
+
+/// When a retained volume has lost its claim.
+pub fn retained_since(volume: &Value) -> Option<Timestamp> {
+    let status = &volume["status"];
+    let is_retained = status["phase"] == "Released" && volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain";
+    let time = status["lastPhaseTransitionTime"].as_str().and_then(|text| text.parse().ok());
+    is_retained.then(|| time.unwrap_or_default())
 }

@@ -39,6 +39,12 @@ fn no_backup_of_an_emptied_claim_reassures_until_its_owner_answers() {
     let spec = json!({"persistentVolumeReclaimPolicy": "Retain", "claimRef": claim});
     change(world, VOLUME, "old", json!({"spec": spec, "status": {"phase": "Released"}}));
     assert!(advice(world).contains("otherwise `stead volume adopt old`"));
+    // An earlier adoption has left the empty volume, which is the younger one.
+    let status = |second| json!({"phase": "Released", "lastPhaseTransitionTime": at(second)});
+    change(world, VOLUME, "old", json!({"status": status(199)}));
+    let metadata = json!({"creationTimestamp": at(50)});
+    change(world, VOLUME, "unused", json!({"metadata": metadata, "spec": spec, "status": status(60)}));
+    assert!(advice(world).contains("otherwise `stead volume adopt old`"));
 
     change(
         world,
