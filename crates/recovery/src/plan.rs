@@ -243,10 +243,14 @@ impl<'a> Planner<'a> {
     }
 
     fn bring_back(&mut self, volume: &'a Volume) {
-        if !volume.is_missing && !self.is_gone(&volume.node) {
+        let Volume { name, claim, node, .. } = volume;
+        if !volume.is_missing && !self.is_gone(node) {
+            if volume.is_claim_deleted {
+                let way = "`stead status` says how to keep its data";
+                self.plan.remarks.push(format!("claim {claim} is being deleted, and goes with its pod; {way}"));
+            }
             return;
         }
-        let Volume { name, claim, node, .. } = volume;
         let (namespace, claim_name) = claim.split_once('/').unwrap_or_default();
         if volume.is_claim_deleted {
             self.plan.remarks.push(format!(
@@ -263,8 +267,10 @@ impl<'a> Planner<'a> {
         let way_to_backup = if volume.is_claim_deleted { "" } else { "; move that directory away to get the backup" };
         if let Some(Orphan { node, directory }) = &volume.orphan {
             let other_way = match volume.backup.as_ref().and_then(|backup| backup.id.as_ref()) {
-                Some(id) => format!("; add --backup {id} to `stead recover` to get the backup"),
-                None => way_to_backup.into(),
+                Some(id) if !volume.is_claim_deleted => {
+                    format!("; add --backup {id} to `stead recover` to get the backup")
+                }
+                _ => way_to_backup.into(),
             };
             return self.plan.obstacles.push(format!(
                 "claim {claim} has other data on node {node}, which may be newer than any backup: \

@@ -107,6 +107,7 @@ fn a_claim_that_is_being_deleted_gets_no_backup_but_its_copies_are_named() {
         said
     };
     assert!(with(|_| {}).starts_with("-d claim shop/d is being deleted"));
+    assert!(with(|one| one.node = "a".into()).contains("how to keep its data"));
     assert!(with(|one| one.copy_on = Some("b".into())).contains("has a copy of unknown age on node b"));
     assert!(with(|one| one.moved_to = Some("b".into())).contains("has moved to node b"));
     let orphan = |one: &mut Volume| one.orphan = Some(Orphan { node: "b".into(), directory: "pvc-2".into() });
