@@ -2,6 +2,7 @@
 
 mod adopt;
 mod adoption_note;
+mod companions;
 pub(crate) mod copies;
 pub(crate) mod dismiss;
 pub mod promote;

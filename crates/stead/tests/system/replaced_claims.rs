@@ -172,3 +172,27 @@ fn adoptions_lose_no_copy_and_revive_no_empty_backup() {
     cluster.stead(&adopt).ok();
     check();
 }
+
+#[test]
+fn the_claims_of_a_pod_that_were_deleted_together_come_back_together() {
+    let cluster = &sets::cluster("deleted-together", 1);
+    let mut set = sets::manifest(cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(1);
+    set["spec"]["volumeClaimTemplates"] = json!([sets::claim("data"), sets::claim("wal")]);
+    let main = &mut set["spec"]["template"]["spec"]["containers"][0];
+    main["volumeMounts"].as_array_mut().unwrap().push(json!({"name": "wal", "mountPath": "/wal"}));
+    let note_start = "echo $(cat /data/rows) / $(cat /wal/rows) >> /log/starts";
+    main["command"][2] = json!(format!("{note_start}; {}", main["command"][2].as_str().unwrap()));
+    sets::roll_out(cluster, &set);
+    cluster.kubectl("exec db-0 -- sh -c 'echo old | tee /data/rows /wal/rows'").ok();
+    let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    let adopt = format!("volume adopt {volume} --yes");
+
+    cluster.kubectl("delete pvc data-db-0 wal-db-0 --wait=false").ok();
+    assert!(cluster.stead(&adopt).fails().contains("claim default/wal-db-0 of the same pod is being deleted"));
+    cluster.kubectl("delete pod db-0").ok();
+    cluster.eventually("[ $(wc -l < log/starts) = 2 ]");
+    cluster.stead(&adopt).says("claim default/wal-db-0 uses");
+    cluster.eventually("[ $(wc -l < log/starts) = 3 ]");
+    assert_eq!(cluster.sh("cat log/starts").ok().trim(), "/\n/\nold / old");
+}

@@ -25,6 +25,7 @@ use stead_planner::claims::{KINDS, claims_in, name_of};
 use stead_planner::history::History;
 
 use super::adoption_note::{attach, deliver, inherited_history, note_of_choice};
+use super::companions;
 use super::copies::{self, Data, Kind};
 use super::dismiss;
 use super::replace_claim::{self, Occupant};
@@ -44,10 +45,10 @@ pub fn run(asked: &Adopt) -> Result<()> {
         let claim = adopt_orphan(client, asked, data)?;
         await_adoption(client, &claim, data)?;
         notes::spread(client, None)?;
-        return warn_of_other_replicas(client, &claim);
+        return warn_of_other_claims(client, &claim);
     };
-    let claim = choose_copy(client, asked, data, &volume, &all)?;
-    let mut chosen = vec![(claim.clone(), data)];
+    let mut chosen = choose_copy(client, asked, data, &volume, &all)?;
+    let claim = chosen[0].0.clone();
     // A pod needs all its claims on one node, and from one moment.
     for pod in replace_claim::pods_of(client, &claim)? {
         if !pod.has_controller && pod.node.as_ref().is_some_and(|node| *node != data.node) {
@@ -69,15 +70,21 @@ pub fn run(asked: &Adopt) -> Result<()> {
     }
     notes::spread(client, None)?;
     if data.is_given_up || !matches!(data.kind, Kind::Claim | Kind::Newer) {
-        warn_of_other_replicas(client, &claim)?;
+        warn_of_other_claims(client, &claim)?;
     }
     Ok(())
 }
 
 /// They may have followed the copy that the claim has left, and a database need not notice that.
-fn warn_of_other_replicas(client: Client, claim: &Key) -> Result<()> {
+fn warn_of_other_claims(client: Client, claim: &Key) -> Result<()> {
     let claims = claims_in(&local::read(client, &claim.namespace, &KINDS)?);
     let Some(own) = claims.get(&name_of(claim)) else { return Ok(()) };
+    for (name, _) in claims.iter().filter(|(_, other)| other.group == own.group && other.is_emptied()) {
+        complain!(
+            "stead: claim {name} of the same pod was made anew, and may not fit this data; `stead volume list` shows \
+             whether its earlier volume is left"
+        );
+    }
     if claims.values().any(|other| other.application == own.application && other.group != own.group && !other.is_spare)
     {
         complain!(
@@ -98,6 +105,7 @@ pub(super) fn take_turn(client: Client) -> Result<File> {
 
 /// Gives a claim another copy of its volume.
 fn change_copy(client: Client, claim: &Key, chosen: &Data, volume: &Value, all: &[Data]) -> Result<()> {
+    companions::retain_deleted(client, claim)?;
     refuse_deleted_claim(client, claim, chosen)?;
     let note = note_of_choice(client, claim, chosen, volume, all)?;
     let mut patch = choice(volume, chosen, all);
@@ -108,12 +116,11 @@ fn change_copy(client: Client, claim: &Key, chosen: &Data, volume: &Value, all: 
 
 /// The change would end the last pod of such a claim, and the policy Delete would then remove the chosen copy.
 fn refuse_deleted_claim(client: Client, claim: &Key, chosen: &Data) -> Result<()> {
-    if client.object(claim)?.is_some_and(|object| object["metadata"]["deletionTimestamp"].is_null()) {
+    if !companions::is_being_deleted(client, claim)? {
         return Ok(());
     }
     let Data { directory, node, .. } = chosen;
-    let retain = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
-    client.patch_object(&Key::new(VOLUME, "", directory), &retain)?;
+    companions::retain(client, directory)?;
     bail!(
         "claim {} is being deleted, so it cannot take this copy. Its volume now has the policy Retain, which keeps the \
          data. Delete the claim's pods, and once the claim is gone or made anew, run `stead volume adopt {directory} \
@@ -235,7 +242,7 @@ fn adopt_orphan(client: Client, asked: &Adopt, data: &Data) -> Result<Key> {
         attach(&mut volume, &history);
     }
     ensure!(client.create_object(VOLUME, &volume, MANAGER)?, "somebody else has adopted it meanwhile");
-    create_claim(client, &claim, &volume, occupant)?;
+    create_claims(client, &[Reserved { claim: claim.clone(), volume, occupant }])?;
     Ok(claim)
 }
 
@@ -252,14 +259,17 @@ fn class_for(client: Client, directory: &str) -> Result<String> {
     Ok(String::new())
 }
 
-fn choose_copy(client: Client, asked: &Adopt, data: &Data, volume: &Value, all: &[Data]) -> Result<Key> {
+/// Returns the claims that get other data, the asked one first.
+fn choose_copy<'a>(
+    client: Client,
+    asked: &Adopt,
+    data: &'a Data,
+    volume: &Value,
+    all: &'a [Data],
+) -> Result<Vec<(Key, &'a Data)>> {
     let name = &data.directory;
     let spec = &volume["spec"];
-    let annotations = &volume["metadata"]["annotations"];
-    let is_plain = annotations["pv.kubernetes.io/provisioned-by"] == DIRECTORY_PROVISIONER
-        && (annotations[SHARED_FROM].is_null() || data.kind == Kind::Claim && disks::disk_of(name).is_some())
-        && annotations[REPLICATED].is_null();
-    ensure!(is_plain, "volume {name} is static, shared or replicated");
+    ensure!(is_plain(volume, data), "volume {name} is static, shared or replicated");
     ensure!(volume["metadata"]["deletionTimestamp"].is_null(), "volume {name} is being deleted");
     let is_same_size = asked.size.as_ref().is_none_or(|size| spec["capacity"]["storage"] == **size);
     ensure!(is_same_size && (!asked.block || spec["volumeMode"] == "Block"), "volume {name} has another size or mode");
@@ -267,25 +277,88 @@ fn choose_copy(client: Client, asked: &Adopt, data: &Data, volume: &Value, all: 
         let is_same_claim = asked.claim.as_ref().is_none_or(|text| claim_key(text) == own);
         ensure!(is_same_claim, "volume {name} belongs to claim {}/{}", own.namespace, own.name);
         change_copy(client, &own, data, volume, all)?;
-        return Ok(own);
+        return Ok(vec![(own, data)]);
     }
-    let key = Key::new(VOLUME, "", name);
-    let mut patch = choice(volume, data, all);
     let claim = new_claim_key(asked, data)?;
-    client.check_object(CLAIM, &claim_for(&claim, volume), MANAGER)?;
-    let occupant = Occupant::confirm(client, &claim, volume, asked.yes)?;
+    let mut wanted = Vec::new();
+    if data.of == Some(name_of(&claim)) {
+        wanted = retained_along(client, &claim, data, volume, all)?;
+    }
+    // It comes last, because its time of release finds the others again after an interruption.
+    wanted.push((Reserved { claim, volume: volume.clone(), occupant: None }, data));
+    for (Reserved { claim, volume, occupant }, _) in &mut wanted {
+        client.check_object(CLAIM, &claim_for(claim, volume), MANAGER)?;
+        *occupant = Occupant::confirm(client, claim, volume, asked.yes)?;
+    }
+    let mut reserved = Vec::new();
+    let mut chosen = Vec::new();
+    for (mut one, data) in wanted {
+        one.volume = reserve(client, &one, data, all)?;
+        chosen.insert(0, (one.claim.clone(), data));
+        reserved.push(one);
+    }
+    create_claims(client, &reserved)?;
+    Ok(chosen)
+}
+
+fn is_plain(volume: &Value, data: &Data) -> bool {
+    let annotations = &volume["metadata"]["annotations"];
+    annotations["pv.kubernetes.io/provisioned-by"] == DIRECTORY_PROVISIONER
+        && (annotations[SHARED_FROM].is_null() || data.kind == Kind::Claim && disks::disk_of(&data.directory).is_some())
+        && annotations[REPLICATED].is_null()
+}
+
+/// A volume with the claim that it is meant for.
+struct Reserved {
+    claim: Key,
+    volume: Value,
+    occupant: Option<Occupant>,
+}
+
+/// The volumes that the other claims of the pod have lost together with the chosen one.
+fn retained_along<'a>(
+    client: Client,
+    claim: &Key,
+    chosen: &Data,
+    chosen_volume: &Value,
+    all: &'a [Data],
+) -> Result<Vec<(Reserved, &'a Data)>> {
+    let volumes = client.objects(VOLUME, "")?;
+    let mut found = Vec::new();
+    for other in companions::of(client, claim)? {
+        let Some(volume) = companions::released_with(chosen_volume, &other, &volumes) else { continue };
+        let copies = all.iter().filter(|data| data.is_confirmed && volume["metadata"]["name"] == *data.directory);
+        let usable = copies.filter(|data| match data.kind {
+            Kind::Diverged | Kind::Newer => data.node == chosen.node && chosen.kind != Kind::Retained,
+            _ => data.kind == Kind::Retained,
+        });
+        if let Some(data) = usable.min_by_key(|data| data.node != chosen.node).filter(|data| is_plain(volume, data)) {
+            found.push((Reserved { claim: other, volume: volume.clone(), occupant: None }, data));
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the volume as it is afterwards.
+fn reserve(
+    client: Client,
+    Reserved { claim, volume, occupant }: &Reserved,
+    data: &Data,
+    all: &[Data],
+) -> Result<Value> {
+    let key = Key::new(VOLUME, "", &data.directory);
+    let mut patch = choice(volume, data, all);
     // Another claim may be bound at this moment.
     patch["metadata"]["resourceVersion"] = volume["metadata"]["resourceVersion"].clone();
-    patch["spec"] = json!({"claimRef": reference_to(&claim), "persistentVolumeReclaimPolicy": "Retain"});
+    patch["spec"] = json!({"claimRef": reference_to(claim), "persistentVolumeReclaimPolicy": "Retain"});
     patch["spec"]["claimRef"]["uid"] = Value::Null;
     patch["spec"]["claimRef"]["resourceVersion"] = Value::Null;
-    if let Some(occupant) = &occupant {
+    if let Some(occupant) = occupant {
         occupant.fit(&mut patch["spec"]);
-        attach(&mut patch, &inherited_history(client, &claim, data, volume)?);
+        attach(&mut patch, &inherited_history(client, claim, data, volume)?);
     }
     client.patch_object(&key, &patch)?;
-    create_claim(client, &claim, &client.object(&key)?.context("the volume was deleted meanwhile")?, occupant)?;
-    Ok(claim)
+    client.object(&key)?.context("the volume was deleted meanwhile")
 }
 
 fn claim_key(text: &str) -> Key {
@@ -298,13 +371,26 @@ fn new_claim_key(asked: &Adopt, data: &Data) -> Result<Key> {
     Ok(claim_key(text))
 }
 
-fn create_claim(client: Client, key: &Key, volume: &Value, occupant: Option<Occupant>) -> Result<()> {
-    let mut claim = claim_for(key, volume);
-    if let Some(occupant) = occupant {
-        occupant.make_way_for(client, &mut claim)?;
+/// All claims are deleted before any pod, so that the pods start on all of the adopted volumes or on none.
+fn create_claims(client: Client, all: &[Reserved]) -> Result<()> {
+    let mut successors = Vec::new();
+    for Reserved { claim, volume, occupant } in all {
+        let mut successor = claim_for(claim, volume);
+        if let Some(occupant) = occupant {
+            occupant.make_way_for(client, &mut successor)?;
+        }
+        successors.push(successor);
     }
-    client.create_object(CLAIM, &claim, MANAGER).context("the volume is reserved, but its claim was refused")?;
-    deliver(client, key, History::of(volume))
+    for (Reserved { claim, volume, occupant }, successor) in all.iter().zip(successors) {
+        if let Some(occupant) = occupant {
+            occupant.end_pods(client)?;
+        }
+        client
+            .create_object(CLAIM, &successor, MANAGER)
+            .context("the volume is reserved, but its claim was refused")?;
+        deliver(client, claim, History::of(volume))?;
+    }
+    Ok(())
 }
 
 fn reference_to(claim: &Key) -> Value {

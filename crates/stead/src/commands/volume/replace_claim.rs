@@ -15,6 +15,7 @@ use stead_kinds::persistentvolume::directory::DIRECTORY_ERROR;
 use stead_transfer::saved::node_of;
 
 use super::adopt::{POLL_EVERY, bound_claim};
+use super::companions;
 use super::dismiss::is_undecided;
 use crate::complain;
 use crate::terminal::confirm::Consent;
@@ -85,8 +86,9 @@ impl Occupant {
         }
     }
 
-    /// Deletes the claim and its pods. The successor gets what Helm and operators know the claim by.
-    pub fn make_way_for(self, client: Client, successor: &mut Value) -> Result<()> {
+    /// Deletes the claim, unless it has got the successor's volume meanwhile. The successor gets what Helm and
+    /// operators know the claim by.
+    pub fn make_way_for(&self, client: Client, successor: &mut Value) -> Result<()> {
         let meta = &self.claim["metadata"];
         for field in ["labels", "ownerReferences"] {
             successor["metadata"][field] = meta[field].clone();
@@ -106,8 +108,7 @@ impl Occupant {
             if successor["spec"]["volumeName"] == name {
                 return Ok(());
             }
-            let retain = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
-            client.patch_object(&Key::new(VOLUME, "", name), &retain)?;
+            companions::retain(client, name)?;
             let node = node_of(&volume).unwrap_or_default();
             let is_missing = volume["metadata"]["annotations"][DIRECTORY_ERROR].is_string();
             if !is_missing {
@@ -122,11 +123,24 @@ impl Occupant {
         for volume in &unusable {
             client.delete_object(volume)?;
         }
+        Ok(())
+    }
+
+    /// Deletes the pods that hold up the deletion of the claim, and waits until it is gone.
+    pub fn end_pods(&self, client: Client) -> Result<()> {
+        let is_leaving = |claim: Value| {
+            let meta = &claim["metadata"];
+            meta["uid"] == self.claim["metadata"]["uid"] && meta["deletionTimestamp"].is_string()
+        };
+        if !client.object(&self.key)?.is_some_and(is_leaving) {
+            return Ok(());
+        }
+        companions::retain_deleted(client, &self.key)?;
         for pod in pods_of(client, &self.key)?.iter().filter(|pod| pod.has_controller) {
             client.delete_object(&pod.key)?;
         }
         let begin = Instant::now();
-        while client.object(&self.key)?.is_some_and(|claim| claim["metadata"]["uid"] == meta["uid"]) {
+        while client.object(&self.key)?.is_some_and(is_leaving) {
             ensure!(begin.elapsed() < STOP_TIMEOUT, "the pods of the claim have not stopped; run this again");
             std::thread::sleep(POLL_EVERY);
         }

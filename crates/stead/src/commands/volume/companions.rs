@@ -1,0 +1,102 @@
+//! Looks after the other claims of the pods that an adoption restarts.
+//!
+//! Guarantees: before an adoption ends a pod, each of its claims that is being deleted has its volume retained. Volumes
+//! that were released together return together, so that no program starts on old data with a new log.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use jiff::SignedDuration;
+use stead_api::Key;
+use stead_client::Client;
+use stead_control::facts::volume::retained_since;
+use stead_control::names::{CLAIM, VOLUME};
+use stead_json::{Value, json};
+use stead_planner::claims::name_of;
+
+use super::adopt::bound_claim;
+use super::replace_claim::pods_of;
+use crate::complain;
+
+/// The claims that wait for the end of one pod go within moments of each other.
+const RELEASE_SPREAD: SignedDuration = SignedDuration::from_secs(5);
+
+/// The other claims of the pods that use this one.
+pub fn of(client: Client, claim: &Key) -> Result<BTreeSet<Key>> {
+    let pods = pods_of(client, claim)?;
+    Ok(pods.into_iter().flat_map(|pod| pod.claims).filter(|other| other != claim).collect())
+}
+
+pub fn is_being_deleted(client: Client, claim: &Key) -> Result<bool> {
+    Ok(client.object(claim)?.is_none_or(|object| object["metadata"]["deletionTimestamp"].is_string()))
+}
+
+pub fn retain(client: Client, volume: &str) -> Result<()> {
+    let patch = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
+    client.patch_object(&Key::new(VOLUME, "", volume), &patch)?;
+    Ok(())
+}
+
+/// A claim that is being deleted goes with its last pod, and the policy Delete would then remove its data.
+pub fn retain_deleted(client: Client, claim: &Key) -> Result<()> {
+    let others = of(client, claim)?;
+    for volume in client.objects(VOLUME, "")? {
+        if let Some(other) = bound_claim(&volume).filter(|other| others.contains(other))
+            && volume["spec"]["persistentVolumeReclaimPolicy"] != "Retain"
+            && is_being_deleted(client, &other)?
+        {
+            let name = volume["metadata"]["name"].as_str().unwrap_or_default();
+            retain(client, name)?;
+            complain!("claim {} of the same pod is being deleted; its volume {name} is now retained", name_of(&other));
+        }
+    }
+    Ok(())
+}
+
+/// The volume that a claim has lost together with the chosen one, or that an interrupted adoption has reserved for it.
+pub fn released_with<'a>(chosen: &Value, claim: &Key, volumes: &'a [Value]) -> Option<&'a Value> {
+    let mut candidates = Vec::new();
+    for volume in volumes {
+        let reference = &volume["spec"]["claimRef"];
+        let part = |field: &str| reference[field].as_str().unwrap_or_default();
+        if Key::new(CLAIM, part("namespace"), part("name")) != *claim || bound_claim(volume).is_some() {
+            continue;
+        }
+        if reference["uid"].is_null() {
+            return Some(volume);
+        }
+        if let Some(own) = retained_since(volume)
+            && let Some(other) = retained_since(chosen)
+        {
+            candidates.push((own.duration_since(other).abs(), volume));
+        }
+    }
+    let (distance, closest) = candidates.into_iter().min_by_key(|(distance, _)| *distance)?;
+    (distance <= RELEASE_SPREAD).then_some(closest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn released(name: &str, claim: &str, second: i64) -> Value {
+        let reference = json!({"namespace": "shop", "name": claim, "uid": "deleted"});
+        let time = jiff::Timestamp::from_second(second).unwrap();
+        json!({"metadata": {"name": name}, "spec": {"claimRef": reference, "persistentVolumeReclaimPolicy": "Retain"},
+            "status": {"phase": "Released", "lastPhaseTransitionTime": time}})
+    }
+
+    #[test]
+    fn only_a_volume_of_the_same_accident_or_a_reserved_one_comes_along() {
+        let mut volumes = [released("a", "wal", 100), released("b", "wal", 103), released("c", "other", 200)];
+        let along = |second, volumes: &[Value]| {
+            let found = released_with(&released("chosen", "data", second), &Key::new(CLAIM, "shop", "wal"), volumes);
+            found.and_then(|volume| volume["metadata"]["name"].as_str()).unwrap_or_default().to_owned()
+        };
+        assert_eq!([100, 104, 200].map(|second| along(second, &volumes)), ["a", "b", ""]);
+        volumes[0]["spec"]["claimRef"]["uid"] = Value::Null;
+        assert_eq!(along(200, &volumes), "a");
+        volumes[0]["status"]["phase"] = json!("Bound");
+        assert_eq!(along(200, &volumes), "");
+    }
+}
