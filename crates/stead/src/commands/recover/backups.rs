@@ -111,6 +111,10 @@ pub fn choose(
                 volume.along.push(name.clone());
             }
         }
+        // The plan restores no volume that has such a copy.
+        if volume.copy_on.is_some() || volume.moved_to.is_some() {
+            continue;
+        }
         if claims.iter().any(|(name, other)| {
             other.application == own.application && other.group != own.group && !other.is_spare && !lost.contains(name)
         }) {
