@@ -7,6 +7,7 @@ use stead_control::facts::backup::MANAGED_BY;
 use stead_control::names::{CLAIM, NODE, POD, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME};
 use stead_json::Value;
 use stead_kinds::persistentvolume::moves;
+use stead_kinds::statefulset::EMPTIED;
 
 use crate::{Advice, Cluster, PATIENCE_SECONDS, advice, condition, joined, message, pods, text};
 
@@ -58,8 +59,14 @@ pub fn deletion(cluster: &Cluster, object: &Object, value: &Value) -> Option<Adv
     match (user.map(|pod| &*pod.key.name), message(value, "NamespaceContentRemaining", "True")) {
         (Some(pod), _) => {
             let volume = text(&value["spec"]["volumeName"]);
-            let spec = cluster.snapshot.find(VOLUME, "", volume).map(|volume| volume.value()["spec"].clone());
-            if spec.is_some_and(|spec| spec["persistentVolumeReclaimPolicy"] == "Retain") {
+            let found = cluster.snapshot.find(VOLUME, "", volume);
+            if found.is_some_and(|found| found.value()["spec"]["persistentVolumeReclaimPolicy"] == "Retain") {
+                if found.is_some_and(|found| found.meta.annotation(EMPTIED).is_some()) {
+                    return advice!(
+                        "is being deleted, but pod {pod} still uses it",
+                        "its volume is retained, but had started empty; `stead status` says where the earlier data is"
+                    );
+                }
                 return advice!(
                     "is being deleted, but pod {pod} still uses it",
                     "its volume is retained; once the claim has gone with that pod, run: stead volume adopt {volume}"

@@ -3,7 +3,7 @@
 use stead_api::Object;
 use stead_control::duties::{self, BACKUP, Duty};
 use stead_control::facts::matching;
-use stead_control::facts::volume::class_name;
+use stead_control::facts::volume::{adopting_claim, class_name, volume_name};
 use stead_control::names::{DIRECTORY_PROVISIONER, HOSTNAME, NODE, REPOSITORY, STORAGE_CLASS, VOLUME};
 use stead_json::Value;
 use stead_kinds::persistentvolume::identity::{NOTICE, Record, State};
@@ -324,7 +324,17 @@ pub fn restore(_: &Cluster, _: &Object, value: &Value) -> Option<Advice> {
     }
 }
 
-pub fn volume(_: &Cluster, _: &Object, value: &Value) -> Option<Advice> {
+pub fn volume(cluster: &Cluster, volume: &Object, value: &Value) -> Option<Advice> {
+    if let Some(key) = adopting_claim(value)
+        && cluster.snapshot.get(&key).and_then(|claim| volume_name(claim)).is_some_and(|own| own != *volume.key.name)
+    {
+        let name = &volume.key.name;
+        let claim = format!("{}/{}", key.namespace, key.name);
+        return advice!(
+            "is reserved for claim {claim} by an adoption that has not finished",
+            "unless that still runs, repeat it before you delete any pod: stead volume adopt {name}"
+        );
+    }
     let status = &value["status"];
     if status["phase"] == "Failed" { failed(status["message"].as_str()?) } else { None }
 }

@@ -22,7 +22,8 @@ use crate::validation::{
 use crate::workload::{self, validate_pods, view, workload};
 use crate::{Behavior, Column, Hooks, Kind};
 
-/// On a claim: when its set has created it empty, in the place of one that was deleted.
+/// On a claim: when its set has created it empty, in the place of one that was deleted. The volume of that claim has
+/// it too, until the claim gets older data or is accepted.
 pub const EMPTIED: &str = "stead.local/emptied";
 
 pub const STATEFULSET: Kind = Kind {

@@ -13,6 +13,7 @@ use stead_kinds::persistentvolumeclaim::{ACCEPTED_AT, BIND_COMPLETED, BOUND_BY_C
 use stead_kinds::statefulset::EMPTIED;
 
 use crate::claims::{Claim, Claims};
+use crate::history::History;
 use crate::target::{SET, Target};
 
 /// What a claim's object says of the data that it has started with.
@@ -47,6 +48,12 @@ impl Beginning {
             Beginning::Unknown
         }
     }
+}
+
+/// [`Claim::is_emptied`] for the object of a claim.
+pub fn is_emptied(claim: &Value) -> bool {
+    let created = claim["metadata"]["creationTimestamp"].as_str().and_then(|text| text.parse().ok());
+    Claim { created, beginning: Beginning::of(claim), history: History::of(claim), ..Claim::default() }.is_emptied()
 }
 
 /// The claims whose question is open. `has_earlier_backup` says whether a backup has an earlier claim with that name.
@@ -104,7 +111,7 @@ mod tests {
     use stead_json::json;
 
     use super::*;
-    use crate::history::{History, Restore};
+    use crate::history::Restore;
 
     fn members() -> Claims {
         let application = Target::new(SET, "shop", "db");

@@ -33,9 +33,11 @@ pub struct Question {
     since: Timestamp,
     /// Later backups may be from between the deletion and the new claim, and have neither.
     last_backup: Option<Timestamp>,
-    /// The volume of the claim that was deleted last.
+    /// The volume with the data of a deleted claim.
     retained: Option<String>,
     is_all_retained: bool,
+    /// Whether a claim in between has left a volume too, which had started empty.
+    has_emptied_volume: bool,
     has_other_replicas: bool,
 }
 
@@ -65,6 +67,9 @@ impl Question {
         if let Some(volume) = self.retained.as_ref().filter(|_| !self.is_all_retained) {
             way_back +=
                 &format!(" (`stead volume adopt {volume}` brings back a retained volume, but not all have one)");
+        }
+        if self.has_emptied_volume {
+            way_back += "; `stead volume list` also shows volumes that started empty, with what was written since";
         }
         let accept = self.command_to_accept();
         // The other replicas may have writes that no backup has.
@@ -118,6 +123,7 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
                 last_backup: names.iter().filter_map(|name| last_backup(name)).min(),
                 retained: retained_volume(objects, &names),
                 is_all_retained: names.iter().all(|name| retained_volume(objects, &[name]).is_some()),
+                has_emptied_volume: retained_volumes(objects, &names).iter().any(|(_, one)| is_emptied(one)),
                 has_other_replicas: has_other_replicas(&claims, application, &names),
             });
         }
@@ -141,16 +147,26 @@ fn has_other_replicas(claims: &Claims, application: &Target, in_question: &[&str
     claims.values().any(|claim| claim.whole() == application && !claim.is_spare && !groups.contains(&claim.group))
 }
 
-fn retained_volume(objects: &Snapshot, claims: &[&str]) -> Option<String> {
-    let mut released = Vec::new();
+/// The retained volumes of these claims, each with the time of its release. That of an unfinished adoption is the last.
+fn retained_volumes<'a>(objects: &'a Snapshot, claims: &[&str]) -> Vec<(Timestamp, &'a Object)> {
+    let mut retained = Vec::new();
     for object in objects.list(VOLUME, "") {
-        if volume::claim_of(object).is_some_and(|claim| claims.contains(&name_of(&claim).as_str()))
-            && let Some(time) = volume::retained_since(&object.value())
-        {
-            released.push((time, object));
+        if volume::claim_of(object).is_some_and(|claim| claims.contains(&name_of(&claim).as_str())) {
+            let value = object.value();
+            let time = volume::adopting_claim(&value).map(|_| Timestamp::MAX).or(volume::retained_since(&value));
+            retained.extend(time.map(|time| (time, &**object)));
         }
     }
-    let (_, last) = released.into_iter().max_by_key(|(time, object)| (*time, object.meta.creation_timestamp))?;
+    retained
+}
+
+fn is_emptied(volume: &Object) -> bool {
+    volume.meta.annotation(EMPTIED).is_some()
+}
+
+fn retained_volume(objects: &Snapshot, claims: &[&str]) -> Option<String> {
+    let with_data = retained_volumes(objects, claims).into_iter().filter(|(_, object)| !is_emptied(object));
+    let (_, last) = with_data.max_by_key(|(time, object)| (*time, object.meta.creation_timestamp))?;
     Some(last.key.name.to_string())
 }
 

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use stead_api::{Key, Object};
 use stead_json::Value;
 
-use crate::facts::names::{CLAIM, NODE, SET_BACKUP, SET_RESTORE, SNAPSHOT, VOLUME};
+use crate::facts::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, SET_BACKUP, SET_RESTORE, SNAPSHOT, VOLUME};
 use crate::facts::state::SELECTED_NODE;
 
 /// The finalizer that keeps a volume while a claim is bound to it (V-13).
@@ -88,4 +88,16 @@ pub fn retained_since(volume: &Value) -> Option<Timestamp> {
     let is_retained = status["phase"] == "Released" && volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain";
     let time = status["lastPhaseTransitionTime"].as_str().and_then(|text| text.parse().ok());
     is_retained.then(|| time.unwrap_or_default())
+}
+
+/// The claim for which an adoption has reserved a volume that is not bound yet.
+pub fn adopting_claim(volume: &Value) -> Option<Key> {
+    let spec = &volume["spec"];
+    let reference = &spec["claimRef"];
+    let is_directory = volume["metadata"]["annotations"]["pv.kubernetes.io/provisioned-by"] == DIRECTORY_PROVISIONER;
+    let is_reserved = is_directory
+        && spec["persistentVolumeReclaimPolicy"] == "Retain"
+        && reference["uid"].is_null()
+        && volume["metadata"]["deletionTimestamp"].is_null();
+    is_reserved.then_some(Key::new(CLAIM, reference["namespace"].as_str()?, reference["name"].as_str()?))
 }

@@ -45,6 +45,9 @@ fn no_backup_of_an_emptied_claim_reassures_until_its_owner_answers() {
     let metadata = json!({"creationTimestamp": at(50)});
     change(world, VOLUME, "unused", json!({"metadata": metadata, "spec": spec, "status": status(60)}));
     assert!(advice(world).contains("otherwise `stead volume adopt old`"));
+    let metadata = json!({"annotations": {EMPTIED: at(199)}});
+    change(world, VOLUME, "between", json!({"metadata": metadata, "spec": spec, "status": status(200)}));
+    assert!(advice(world).contains("adopt old` brings back a retained volume; `stead volume list` also shows"));
 
     change(
         world,

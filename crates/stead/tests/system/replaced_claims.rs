@@ -57,7 +57,9 @@ fn an_emptied_member_is_a_problem_until_its_owner_accepts_it() {
     assert!(refused(cluster, "restore sts/db -n shop --yes").contains("claim shop/data-db-0 may be EMPTY in backup"));
 
     assert!(cluster.sh(&accept.replace("=true", "=yes")).fails().contains("may-start-empty"));
+    cluster.sh("kubectl get pv -o yaml | grep stead.local/emptied:").ok();
     cluster.sh(&accept).ok();
+    cluster.eventually("! kubectl get pv -o yaml | grep stead.local/emptied:");
     // The last backup may be from before the member was filled.
     cluster.stead("status --check").says("shop/db survives a restart; ");
     refused(cluster, "restore sts/db -n shop --yes");
@@ -173,18 +175,59 @@ fn adoptions_lose_no_copy_and_revive_no_empty_backup() {
     check();
 }
 
-#[test]
-fn the_claims_of_a_pod_that_were_deleted_together_come_back_together() {
-    let cluster = &sets::cluster("deleted-together", 1);
-    let mut set = sets::manifest(cluster, "db", &[]);
+/// A pod with the same rows in two claims, which notes at each start what it finds in them.
+fn with_two_claims(name: &str) -> Cluster {
+    let cluster = sets::cluster(name, 1);
+    let mut set = sets::manifest(&cluster, "db", &[]);
     set["spec"]["replicas"] = json!(1);
     set["spec"]["volumeClaimTemplates"] = json!([sets::claim("data"), sets::claim("wal")]);
     let main = &mut set["spec"]["template"]["spec"]["containers"][0];
     main["volumeMounts"].as_array_mut().unwrap().push(json!({"name": "wal", "mountPath": "/wal"}));
     let note_start = "echo $(cat /data/rows) / $(cat /wal/rows) >> /log/starts";
     main["command"][2] = json!(format!("{note_start}; {}", main["command"][2].as_str().unwrap()));
-    sets::roll_out(cluster, &set);
+    sets::roll_out(&cluster, &set);
     cluster.kubectl("exec db-0 -- sh -c 'echo old | tee /data/rows /wal/rows'").ok();
+    cluster
+}
+
+#[test]
+fn neither_a_second_accident_nor_an_interrupted_adoption_leads_to_an_empty_volume() {
+    let cluster = &with_two_claims("deleted-twice");
+    let volumes = || cluster.value("pvc data-db-0 wal-db-0", "{..volumeName}");
+    let lose_claims = |starts: u32| {
+        let lost = volumes();
+        cluster
+            .kubectl(&format!(r#"patch pv {lost} -p '{{"spec": {{"persistentVolumeReclaimPolicy": "Retain"}}}}'"#))
+            .ok();
+        cluster.sh("kubectl delete pvc data-db-0 wal-db-0 --wait=false && kubectl delete pod db-0").ok();
+        cluster.eventually(&format!("[ $(wc -l < log/starts) = {starts} ]"));
+        cluster.wait("pod/db-0", "condition=Ready");
+        Vec::from_iter(lost.split(' ').map(str::to_owned))
+    };
+    let full = lose_claims(2);
+    let empty = lose_claims(3);
+    assert_eq!(cluster.stead("volume list").ok().matches("retained (started empty)").count(), 2);
+    let advised = || full.iter().any(|volume| advice(cluster, "stead volume adopt").ends_with(volume));
+    assert!(advised());
+
+    // An adoption leaves this when it is killed before it has deleted the claims.
+    let reserve = r#"-p '{"spec": {"claimRef": {"uid": null, "resourceVersion": null}}}'"#;
+    cluster.kubectl(&format!("patch pv {} {reserve}", full.join(" "))).ok();
+    assert!(advised() && cluster.stead("status").out.contains("by an adoption that has not finished"));
+    let refusal = cluster.stead(&format!("volume adopt {} --yes", empty[0])).fails();
+    assert!(refusal.contains("started empty") && refusal.contains("an interrupted adoption has reserved"), "{refusal}");
+
+    cluster.stead(&format!("volume adopt {} --yes", full[1])).ok();
+    cluster.eventually("[ $(wc -l < log/starts) = 4 ]");
+    assert_eq!(cluster.sh("tail -1 log/starts").ok().trim(), "old / old");
+    let status = cluster.stead("status").out;
+    assert!(!status.contains("made anew") && !status.contains("adoption"), "{status}");
+    assert_eq!(cluster.stead("volume list").ok().matches("retained (started empty)").count(), 4);
+}
+
+#[test]
+fn the_claims_of_a_pod_that_were_deleted_together_come_back_together() {
+    let cluster = &with_two_claims("deleted-together");
     let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
     let adopt = format!("volume adopt {volume} --yes");
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use stead_json::Value;
+use stead_kinds::statefulset::EMPTIED;
 use stead_planner::history::History;
 
 use super::notes::token_of;
@@ -16,15 +17,17 @@ pub struct Retained {
     pub token: String,
     /// Whether an adoption can find its directory.
     is_in_reach: bool,
+    has_started_empty: bool,
 }
 
 impl Retained {
     /// There is nothing to say of data that the claim has left.
     pub fn remark(&self, claim: &str, history: &History) -> Option<String> {
-        let Retained { volume, created, token, is_in_reach } = self;
+        let Retained { volume, created, token, is_in_reach, has_started_empty } = self;
+        let beginning = if *has_started_empty { "created EMPTY" } else { "created" };
         (*is_in_reach && history.last_with(token).is_none()).then(|| {
             format!(
-                "volume {volume}, created at {created}, was retained from a deleted claim {claim}; \
+                "volume {volume}, {beginning} at {created}, was retained from a deleted claim {claim}; \
                  `stead volume adopt {volume}` uses it"
             )
         })
@@ -44,6 +47,7 @@ pub fn by_claim<'a>(volumes: impl Iterator<Item = &'a Value>, is_in_reach: impl 
             created: text(&volume["metadata"]["creationTimestamp"]),
             token,
             is_in_reach: is_in_reach(volume),
+            has_started_empty: volume["metadata"]["annotations"][EMPTIED].is_string(),
         });
     }
     all

@@ -281,7 +281,12 @@ fn choose_copy<'a>(
     }
     let claim = new_claim_key(asked, data)?;
     let mut wanted = Vec::new();
-    if data.of == Some(name_of(&claim)) {
+    if let Some(time) = &data.emptied {
+        complain!(
+            "stead: {name} started empty at {time}, in the place of a deleted claim's volume, and lacks its data"
+        );
+    }
+    if asked.claim.is_none() {
         wanted = retained_along(client, &claim, data, volume, all)?;
     }
     // It comes last, because its time of release finds the others again after an interruption.
@@ -290,10 +295,17 @@ fn choose_copy<'a>(
         client.check_object(CLAIM, &claim_for(claim, volume), MANAGER)?;
         *occupant = Occupant::confirm(client, claim, volume, asked.yes)?;
     }
+    // Finding a history takes a while, which must not lie between two reservations.
+    let mut patches = Vec::new();
+    for (one, data) in &wanted {
+        patches.push(reservation(client, one, data, all)?);
+    }
     let mut reserved = Vec::new();
     let mut chosen = Vec::new();
-    for (mut one, data) in wanted {
-        one.volume = reserve(client, &one, data, all)?;
+    for ((mut one, data), patch) in wanted.into_iter().zip(patches) {
+        let key = Key::new(VOLUME, "", &data.directory);
+        client.patch_object(&key, &patch)?;
+        one.volume = client.object(&key)?.context("the volume was deleted meanwhile")?;
         chosen.insert(0, (one.claim.clone(), data));
         reserved.push(one);
     }
@@ -339,14 +351,9 @@ fn retained_along<'a>(
     Ok(found)
 }
 
-/// Returns the volume as it is afterwards.
-fn reserve(
-    client: Client,
-    Reserved { claim, volume, occupant }: &Reserved,
-    data: &Data,
-    all: &[Data],
-) -> Result<Value> {
-    let key = Key::new(VOLUME, "", &data.directory);
+/// The patch that reserves the volume for its claim.
+fn reservation(client: Client, wanted: &Reserved, data: &Data, all: &[Data]) -> Result<Value> {
+    let Reserved { claim, volume, occupant } = wanted;
     let mut patch = choice(volume, data, all);
     // Another claim may be bound at this moment.
     patch["metadata"]["resourceVersion"] = volume["metadata"]["resourceVersion"].clone();
@@ -357,8 +364,7 @@ fn reserve(
         occupant.fit(&mut patch["spec"]);
         attach(&mut patch, &inherited_history(client, claim, data, volume)?);
     }
-    client.patch_object(&key, &patch)?;
-    client.object(&key)?.context("the volume was deleted meanwhile")
+    Ok(patch)
 }
 
 fn claim_key(text: &str) -> Key {

@@ -12,6 +12,7 @@ use stead_client::Client;
 use stead_control::facts::volume::retained_since;
 use stead_control::names::{CLAIM, VOLUME};
 use stead_json::{Value, json};
+use stead_kinds::statefulset::EMPTIED;
 use stead_planner::claims::name_of;
 
 use super::adopt::bound_claim;
@@ -54,9 +55,11 @@ pub fn retain_deleted(client: Client, claim: &Key) -> Result<()> {
 }
 
 /// The volume that a claim has lost together with the chosen one, or that an interrupted adoption has reserved for it.
+/// A volume that started empty does not belong to one that did not.
 pub fn released_with<'a>(chosen: &Value, claim: &Key, volumes: &'a [Value]) -> Option<&'a Value> {
+    let is_emptied = |volume: &Value| volume["metadata"]["annotations"][EMPTIED].is_string();
     let mut candidates = Vec::new();
-    for volume in volumes {
+    for volume in volumes.iter().filter(|volume| is_emptied(volume) == is_emptied(chosen)) {
         let reference = &volume["spec"]["claimRef"];
         let part = |field: &str| reference[field].as_str().unwrap_or_default();
         if Key::new(CLAIM, part("namespace"), part("name")) != *claim || bound_claim(volume).is_some() {
@@ -94,6 +97,8 @@ mod tests {
             found.and_then(|volume| volume["metadata"]["name"].as_str()).unwrap_or_default().to_owned()
         };
         assert_eq!([100, 104, 200].map(|second| along(second, &volumes)), ["a", "b", ""]);
+        volumes[1]["metadata"]["annotations"][EMPTIED] = json!("then");
+        assert_eq!(along(104, &volumes), "a");
         volumes[0]["spec"]["claimRef"]["uid"] = Value::Null;
         assert_eq!(along(200, &volumes), "a");
         volumes[0]["status"]["phase"] = json!("Bound");

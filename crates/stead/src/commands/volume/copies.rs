@@ -13,6 +13,7 @@ use stead_host::holdings::{Form, Holding};
 use stead_kinds::persistentvolume::identity::Record;
 use stead_kinds::persistentvolume::replicas::Replicas;
 use stead_kinds::persistentvolume::{directory, moves, nfs};
+use stead_kinds::statefulset::EMPTIED;
 use stead_node::node_of_directory;
 use stead_planner::copies::{Age, compare};
 use stead_store::Snapshot;
@@ -53,6 +54,9 @@ pub struct Data {
     pub is_given_up: bool,
     /// Whether the node has listed it. Otherwise only the objects say that it is there.
     pub is_confirmed: bool,
+    /// When it has started empty in the place of a deleted claim's volume, unless its owner has accepted that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub emptied: Option<String>,
 }
 
 pub fn of_cluster(data_dir: &Path) -> Result<Vec<Data>> {
@@ -110,6 +114,7 @@ fn combine(objects: &Snapshot, listed: &BTreeMap<String, Vec<Holding>>) -> Vec<D
                 token: String::new(),
                 is_given_up: false,
                 is_confirmed: true,
+                emptied: None,
             });
             data.is_confirmed = true;
             if let Some(identity) = &holding.identity {
@@ -162,6 +167,7 @@ fn expected_of(object: &Object) -> Vec<Data> {
         token: String::new(),
         is_given_up: false,
         is_confirmed: false,
+        emptied: object.meta.annotation(EMPTIED).map(str::to_owned),
     };
     nodes.into_iter().map(data_on).collect()
 }
@@ -188,8 +194,9 @@ pub fn show_others(all: &[Data]) {
     let mut table = Table::new(&["other data", "node", "of", "generation", "directory"]);
     for data in all.iter().filter(|data| data.kind != Kind::Claim) {
         let doubt = if data.is_confirmed { "" } else { " (unconfirmed)" };
+        let beginning = if data.emptied.is_some() { " (started empty)" } else { "" };
         let cells = [
-            format!("{:?}{doubt}", data.kind).to_lowercase(),
+            format!("{:?}{doubt}{beginning}", data.kind).to_lowercase(),
             data.node.clone(),
             data.of.clone().unwrap_or("-".into()),
             data.generation.map_or("-".into(), |generation| generation.to_string()),

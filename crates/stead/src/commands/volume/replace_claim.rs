@@ -9,6 +9,7 @@ use anyhow::{Result, ensure};
 use stead_api::{Key, Quantity};
 use stead_client::Client;
 use stead_control::facts::list;
+use stead_control::facts::volume::adopting_claim;
 use stead_control::names::{CLAIM, POD, VOLUME};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::DIRECTORY_ERROR;
@@ -47,6 +48,22 @@ pub fn pods_of(client: Client, claim: &Key) -> Result<Vec<User>> {
     Ok(users)
 }
 
+/// The claim would get either volume, and the other would wait for the next claim of that name.
+fn refuse_second_adoption(client: Client, claim: &Key, volume: &Value) -> Result<()> {
+    let is_reserved = |volume: &Value| adopting_claim(volume).as_ref() == Some(claim);
+    let volumes = client.objects(VOLUME, "")?;
+    let Some(other) = volumes.iter().find(|other| is_reserved(other)) else { return Ok(()) };
+    let name = other["metadata"]["name"].as_str().unwrap_or_default();
+    ensure!(
+        volumes.iter().any(|own| own["metadata"]["name"] == volume["metadata"]["name"] && is_reserved(own)),
+        "an interrupted adoption has reserved volume {name} for claim {}/{}. Finish it with `stead volume adopt {name}`, \
+         or run `kubectl delete pv {name}`, which keeps its directory",
+        claim.namespace,
+        claim.name
+    );
+    Ok(())
+}
+
 /// A claim that has the wanted name, and another volume or none.
 pub struct Occupant {
     key: Key,
@@ -63,6 +80,7 @@ impl Occupant {
         if spec["volumeName"] == volume["metadata"]["name"] {
             return Ok(None);
         }
+        refuse_second_adoption(client, key, volume)?;
         let exists = format!("claim {}/{} exists", key.namespace, key.name);
         let other = "name another with --claim";
         ensure!(spec["volumeMode"] == volume["spec"]["volumeMode"], "{exists} with another volumeMode; {other}");

@@ -6,6 +6,9 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use stead_api::Object;
 use stead_apiserver::admission::default_storage_class;
 use stead_json::json;
+use stead_kinds::defaulting::put;
+use stead_kinds::statefulset::EMPTIED;
+use stead_planner::replacements::is_emptied;
 
 use super::{directory, nfs};
 use crate::controllers::storage::volume::search::{find_volume, promised, reserved};
@@ -48,12 +51,29 @@ pub fn reconcile(view: &View, volume: &Arc<Object>) -> Plan {
     match view.get(CLAIM, &namespace, &name).filter(|claim| claim.meta.uid == uid) {
         None => release(volume, &mut plan),
         Some(claim) => match volume_name(claim).unwrap_or_default() {
-            bound if bound == *volume.key.name => set_phase(volume, "Bound", &mut plan),
+            bound if bound == *volume.key.name => {
+                set_phase(volume, "Bound", &mut plan);
+                if plan.actions.is_empty() {
+                    mark_if_emptied(volume, claim, &mut plan);
+                }
+            }
             none if none.is_empty() => {}
             _ => give_up(volume, &mut plan),
         },
     }
     plan
+}
+
+/// The volume may outlast its claim, and must then not pass for the one with the earlier data.
+fn mark_if_emptied(volume: &Object, claim: &Object, plan: &mut Plan) {
+    // A set also marks a claim that then gets an adopted volume.
+    let is_made_for_claim = directory::is_directory(volume) && volume.key.name.contains(&*claim.meta.uid);
+    let mark = claim.meta.annotation(EMPTIED).filter(|_| is_made_for_claim && is_emptied(&claim.value()));
+    if mark != volume.meta.annotation(EMPTIED) {
+        let mut value = volume.value();
+        put(&mut value["metadata"]["annotations"], EMPTIED, mark.map(|time| json!(time)));
+        plan.update(VOLUME, value);
+    }
 }
 
 /// V-07: reserves an available volume for a claim that has been waiting. Of claims with the same requirements, only the
