@@ -64,7 +64,7 @@ pub fn deletion(cluster: &Cluster, object: &Object, value: &Value) -> Option<Adv
                 if found.is_some_and(|found| found.meta.annotation(EMPTIED).is_some()) {
                     return advice!(
                         "is being deleted, but pod {pod} still uses it",
-                        "its volume is retained, but had started empty; `stead status` says where the earlier data is"
+                        "its volume is retained, but had started empty; the earlier data is in another volume or in a backup"
                     );
                 }
                 return advice!(

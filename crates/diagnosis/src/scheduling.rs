@@ -18,7 +18,7 @@ const REASONS: [(&str, &str, &str); 13] = [
     (
         "volume node affinity",
         "waits for its volume, whose node takes no pod",
-        "uncordon or start that node, or use `stead volume move` if the pod may run elsewhere",
+        "uncordon or start that node, or use `stead volume move` if the pod may run elsewhere or has volumes on several nodes",
     ),
     (
         "available persistent volumes",

@@ -33,12 +33,18 @@ pub struct Question {
     since: Timestamp,
     /// Later backups may be from between the deletion and the new claim, and have neither.
     last_backup: Option<Timestamp>,
-    /// The volume with the data of a deleted claim.
-    retained: Option<String>,
+    retained: Option<Retained>,
     is_all_retained: bool,
     /// Whether a claim in between has left a volume too, which had started empty.
     has_emptied_volume: bool,
     has_other_replicas: bool,
+}
+
+/// The volume with the data of a deleted claim.
+#[derive(Debug)]
+struct Retained {
+    volume: String,
+    since: Timestamp,
 }
 
 impl Question {
@@ -55,7 +61,11 @@ impl Question {
     /// How to get the old data, and how to go on without it.
     pub fn next(&self) -> String {
         let application = self.application.arguments();
-        let mut way_back = if let Some(volume) = self.retained.as_ref().filter(|_| self.is_all_retained) {
+        // Such a volume is of a claim before the one that was backed up.
+        let is_outdated =
+            |retained: &Retained| self.last_backup.is_some_and(|time| retained.since.as_second() < time.as_second());
+        let best = self.retained.as_ref().filter(|retained| self.is_all_retained && !is_outdated(retained));
+        let mut way_back = if let Some(Retained { volume, .. }) = best {
             format!("`stead volume adopt {volume}` brings back a retained volume")
         } else if let Some(time) = self.last_backup {
             let end = Timestamp::from_second(time.as_second() + 1).unwrap_or(self.since);
@@ -64,9 +74,14 @@ impl Question {
         } else {
             format!("`stead backups {application}` shows whether a backup has that")
         };
-        if let Some(volume) = self.retained.as_ref().filter(|_| !self.is_all_retained) {
+        if let Some(retained) = self.retained.as_ref().filter(|_| best.is_none()) {
+            let flaw = if is_outdated(retained) {
+                format!("it was last used at {}, before that backup", retained.since)
+            } else {
+                "not all claims have one".into()
+            };
             way_back +=
-                &format!(" (`stead volume adopt {volume}` brings back a retained volume, but not all have one)");
+                &format!(" (`stead volume adopt {}` brings back a retained volume, but {flaw})", retained.volume);
         }
         if self.has_emptied_volume {
             way_back += "; `stead volume list` also shows volumes that started empty, with what was written since";
@@ -164,10 +179,10 @@ fn is_emptied(volume: &Object) -> bool {
     volume.meta.annotation(EMPTIED).is_some()
 }
 
-fn retained_volume(objects: &Snapshot, claims: &[&str]) -> Option<String> {
+fn retained_volume(objects: &Snapshot, claims: &[&str]) -> Option<Retained> {
     let with_data = retained_volumes(objects, claims).into_iter().filter(|(_, object)| !is_emptied(object));
-    let (_, last) = with_data.max_by_key(|(time, object)| (*time, object.meta.creation_timestamp))?;
-    Some(last.key.name.to_string())
+    let (since, last) = with_data.max_by_key(|(time, object)| (*time, object.meta.creation_timestamp))?;
+    Some(Retained { volume: last.key.name.to_string(), since })
 }
 
 /// The times of the backups with each claim, by `NAMESPACE/NAME`.

@@ -37,10 +37,10 @@ fn no_backup_of_an_emptied_claim_reassures_until_its_owner_answers() {
 
     let claim = json!({"namespace": "default", "name": "data-db-1", "uid": "deleted"});
     let spec = json!({"persistentVolumeReclaimPolicy": "Retain", "claimRef": claim});
-    change(world, VOLUME, "old", json!({"spec": spec, "status": {"phase": "Released"}}));
-    assert!(advice(world).contains("otherwise `stead volume adopt old`"));
-    // An earlier adoption has left the empty volume, which is the younger one.
     let status = |second| json!({"phase": "Released", "lastPhaseTransitionTime": at(second)});
+    change(world, VOLUME, "old", json!({"spec": spec, "status": status(70)}));
+    assert!(advice(world).contains("otherwise `stead restore") && advice(world).contains("01:10Z, before that backup"));
+    // An earlier adoption has left the empty volume, which is the younger one.
     change(world, VOLUME, "old", json!({"status": status(199)}));
     let metadata = json!({"creationTimestamp": at(50)});
     change(world, VOLUME, "unused", json!({"metadata": metadata, "spec": spec, "status": status(60)}));

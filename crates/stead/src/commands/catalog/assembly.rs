@@ -300,7 +300,9 @@ impl<'a> Assembly<'a> {
         let mut remarks = Vec::new();
         for (name, claim) in &self.claims {
             let retained = self.catalog.retained.get(name).or(of_base.get(name));
-            remarks.extend(retained.into_iter().flatten().filter_map(|one| one.remark(name, &claim.history)));
+            remarks.extend(
+                retained.into_iter().flat_map(|volumes| super::retained::remarks(volumes, name, &claim.history)),
+            );
         }
         remarks
     }

@@ -22,7 +22,7 @@ pub struct Retained {
 
 impl Retained {
     /// There is nothing to say of data that the claim has left.
-    pub fn remark(&self, claim: &str, history: &History) -> Option<String> {
+    fn remark(&self, claim: &str, history: &History) -> Option<String> {
         let Retained { volume, created, token, is_in_reach, has_started_empty } = self;
         let beginning = if *has_started_empty { "created EMPTY" } else { "created" };
         (*is_in_reach && history.last_with(token).is_none()).then(|| {
@@ -32,6 +32,14 @@ impl Retained {
             )
         })
     }
+}
+
+/// Each rescue leaves a volume that started empty, and only the last of those is worth a remark.
+pub fn remarks(volumes: &[Retained], claim: &str, history: &History) -> Vec<String> {
+    let last_empty = volumes.iter().rposition(|one| one.has_started_empty);
+    let notable =
+        volumes.iter().enumerate().filter(|(index, one)| !one.has_started_empty || Some(*index) == last_empty);
+    notable.filter_map(|(_, one)| one.remark(claim, history)).collect()
 }
 
 pub fn by_claim<'a>(volumes: impl Iterator<Item = &'a Value>, is_in_reach: impl Fn(&Value) -> bool) -> ByClaim {
@@ -70,17 +78,23 @@ mod tests {
 
     #[test]
     fn a_plan_names_each_retained_volume_that_its_claim_has_not_left() {
+        let emptied = |mut volume: Value| {
+            volume["metadata"]["annotations"][EMPTIED] = json!("then");
+            volume
+        };
         let volumes = [
             volume("second", 2, "Released"),
             volume("first", 1, "Released"),
             volume("left", 3, "Released"),
             volume("unsaved", 4, "Released"),
             volume("today", 5, "Bound"),
+            emptied(volume("empty", 6, "Released")),
+            emptied(volume("last-empty", 7, "Released")),
         ];
         let all = by_claim(volumes.iter(), |volume| volume["metadata"]["name"] != "unsaved");
         let history = History::default().with(change_to(None, Some("of-left".into())));
-        let remarks = Vec::from_iter(all["shop/data"].iter().filter_map(|one| one.remark("shop/data", &history)));
+        let remarks = remarks(&all["shop/data"], "shop/data", &history);
         let named = Vec::from_iter(remarks.iter().filter_map(|remark| remark.split_once("adopt ")).map(|(_, end)| end));
-        assert_eq!(named, ["first` uses it", "second` uses it"]);
+        assert_eq!(named, ["first` uses it", "second` uses it", "last-empty` uses it"]);
     }
 }
