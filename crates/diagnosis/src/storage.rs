@@ -332,7 +332,8 @@ pub fn volume(cluster: &Cluster, volume: &Object, value: &Value) -> Option<Advic
         let claim = format!("{}/{}", key.namespace, key.name);
         return advice!(
             "is reserved for claim {claim} by an adoption that has not finished",
-            "unless that still runs, repeat it before you delete any pod: stead volume adopt {name}"
+            "unless that still runs, repeat it before you delete any pod: `stead volume adopt {name}`; or give it up \
+             with `kubectl delete pv {name}`, which keeps its directory"
         );
     }
     let status = &value["status"];

@@ -7,7 +7,7 @@ pub(crate) mod copies;
 pub(crate) mod dismiss;
 pub mod promote;
 pub mod rebalance;
-mod replace_claim;
+pub mod replace_claim;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};

@@ -204,6 +204,8 @@ fn neither_a_second_accident_nor_an_interrupted_adoption_leads_to_an_empty_volum
         cluster.wait("pod/db-0", "condition=Ready");
         Vec::from_iter(lost.split(' ').map(str::to_owned))
     };
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    cluster.stead("backup sts/db --to disk").ok();
     let full = lose_claims(2);
     let empty = lose_claims(3);
     assert_eq!(cluster.stead("volume list").ok().matches("retained (started empty)").count(), 2);
@@ -216,6 +218,7 @@ fn neither_a_second_accident_nor_an_interrupted_adoption_leads_to_an_empty_volum
     assert!(advised() && cluster.stead("status").out.contains("by an adoption that has not finished"));
     let refusal = cluster.stead(&format!("volume adopt {} --yes", empty[0])).fails();
     assert!(refusal.contains("started empty") && refusal.contains("an interrupted adoption has reserved"), "{refusal}");
+    assert!(cluster.stead("restore sts/db --yes").fails().contains("an interrupted adoption has reserved"));
 
     cluster.stead(&format!("volume adopt {} --yes", full[1])).ok();
     cluster.eventually("[ $(wc -l < log/starts) = 4 ]");

@@ -31,6 +31,7 @@ use super::{MANAGER, addresses, apart, arguments, creation, read_only};
 use crate::commands::catalog::assembly::Assembly;
 use crate::commands::catalog::entry::{Entry, Holder};
 use crate::commands::catalog::{Catalog, Query, RISK_OF_UNREADABLE, RISK_TO_OTHER_REPLICAS, local, notes};
+use crate::commands::volume::replace_claim::refuse_unfinished_adoption;
 use crate::commands::{backups, missing};
 use crate::terminal::confirm::{self, Consent};
 use crate::{complain, tell};
@@ -141,6 +142,7 @@ impl<'a> Work<'a> {
                 existing.insert(claim.clone(), catalog.entry_of(source.point));
             }
         }
+        refuse_unfinished_adoption(client, |claim| existing.contains_key(&name_of(claim)))?;
         let emptied = assembly.plan.later_members(&part_of(&catalog.live, &catalog.query.target));
         let mut fillings =
             BTreeMap::from_iter(existing.iter().map(|(claim, entry)| (claim.clone(), Filling::From(entry))));

@@ -48,19 +48,21 @@ pub fn pods_of(client: Client, claim: &Key) -> Result<Vec<User>> {
     Ok(users)
 }
 
-/// The claim would get either volume, and the other would wait for the next claim of that name.
-fn refuse_second_adoption(client: Client, claim: &Key, volume: &Value) -> Result<()> {
-    let is_reserved = |volume: &Value| adopting_claim(volume).as_ref() == Some(claim);
-    let volumes = client.objects(VOLUME, "")?;
-    let Some(other) = volumes.iter().find(|other| is_reserved(other)) else { return Ok(()) };
-    let name = other["metadata"]["name"].as_str().unwrap_or_default();
-    ensure!(
-        volumes.iter().any(|own| own["metadata"]["name"] == volume["metadata"]["name"] && is_reserved(own)),
-        "an interrupted adoption has reserved volume {name} for claim {}/{}. Finish it with `stead volume adopt {name}`, \
-         or run `kubectl delete pv {name}`, which keeps its directory",
-        claim.namespace,
-        claim.name
-    );
+/// Fails if an adoption has reserved a volume for one of these claims, and has not replaced that claim. If the claim
+/// got other data now, that volume would wait for the next claim of the name, and hide the accident behind it.
+pub fn refuse_unfinished_adoption(client: Client, is_changed: impl Fn(&Key) -> bool) -> Result<()> {
+    for volume in client.objects(VOLUME, "")? {
+        let Some(key) = adopting_claim(&volume).filter(&is_changed) else { continue };
+        let name = volume["metadata"]["name"].as_str().unwrap_or_default();
+        let claim = client.object(&key)?.unwrap_or_default();
+        ensure!(
+            claim["spec"]["volumeName"].as_str().is_none_or(|own| own == name),
+            "an interrupted adoption has reserved volume {name} for claim {}/{}. Finish it with `stead volume adopt \
+             {name}`, or give it up with `kubectl delete pv {name}`, which keeps its directory",
+            key.namespace,
+            key.name
+        );
+    }
     Ok(())
 }
 
@@ -80,7 +82,10 @@ impl Occupant {
         if spec["volumeName"] == volume["metadata"]["name"] {
             return Ok(None);
         }
-        refuse_second_adoption(client, key, volume)?;
+        let name = volume["metadata"]["name"].as_str().unwrap_or_default();
+        let is_repeated =
+            client.object(&Key::new(VOLUME, "", name))?.as_ref().and_then(adopting_claim).as_ref() == Some(key);
+        refuse_unfinished_adoption(client, |claim| claim == key && !is_repeated)?;
         let exists = format!("claim {}/{} exists", key.namespace, key.name);
         let other = "name another with --claim";
         ensure!(spec["volumeMode"] == volume["spec"]["volumeMode"], "{exists} with another volumeMode; {other}");
