@@ -130,3 +130,27 @@ fn a_restore_that_forgets_the_leader_needs_its_plan_named() {
     cluster.sh(plan.lines().last().unwrap()).says("has its data back");
     assert_eq!(leader(), "");
 }
+
+#[test]
+fn a_copy_of_one_claim_does_not_hide_the_danger_of_restoring_another() {
+    let cluster = &sets::cluster("copy-of-one-claim", 1);
+    let mut set = sets::manifest(cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(2);
+    set["spec"]["volumeClaimTemplates"] = json!([sets::claim("data"), sets::claim("wal")]);
+    let mounts = &mut set["spec"]["template"]["spec"]["containers"][0]["volumeMounts"];
+    mounts.as_array_mut().unwrap().push(json!({"name": "wal", "mountPath": "/wal"}));
+    sets::roll_out(cluster, &set);
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    cluster.stead("backup sts/db --to disk").ok();
+    let volumes = cluster.value("pvc data-db-0 wal-db-0", "{..volumeName}");
+    // A recovery looks at the volumes in the order of their names.
+    let first = volumes.split(' ').min().unwrap();
+    cluster.sh("kubectl scale sts db --replicas 0 && kubectl wait pod/db-0 pod/db-1 --for delete").ok();
+    cluster.sh("stead node add --data-dir data && kubectl wait node/node-1 --for condition=Ready").ok();
+    let copy = format!("data/nodes/node-1/volumes/{first}");
+    cluster.sh(&format!("mkdir -p {copy} && echo rows > {copy}/table")).ok();
+    cluster.sh(&format!("(cd data/nodes/node-0/volumes && rm -r {volumes}) && kubectl scale sts db --replicas 2")).ok();
+
+    let plan = cluster.stead("recover --dry-run").says("restore claim");
+    assert!(plan.contains("a copy of unknown age") && plan.contains("DAMAGE their data"), "{plan}");
+}

@@ -98,7 +98,9 @@ pub fn choose(
         let Some(source) = chosen.sources.get(&volume.claim) else { continue };
         volume.backup = Some(saved(catalog.entry_of(source.point)));
         let own = &claims[&volume.claim];
-        if !groups.insert(&own.group) {
+        // The plan restores no volume that has another copy, so what follows is for the next claim of its pod.
+        let has_copy = volume.copy_on.is_some() || volume.moved_to.is_some();
+        if has_copy || !groups.insert(&own.group) {
             continue;
         }
         for (name, _) in claims.iter().filter(|(_, claim)| claim.group == own.group) {
@@ -110,10 +112,6 @@ pub fn choose(
             } else if !lost.contains(name) {
                 volume.along.push(name.clone());
             }
-        }
-        // The plan restores no volume that has such a copy.
-        if volume.copy_on.is_some() || volume.moved_to.is_some() {
-            continue;
         }
         if claims.iter().any(|(name, other)| {
             other.application == own.application && other.group != own.group && !other.is_spare && !lost.contains(name)
