@@ -47,6 +47,15 @@ struct Retained {
     since: Timestamp,
 }
 
+impl Retained {
+    /// The volume of an unfinished adoption counts as the latest.
+    fn of(object: &Object) -> Option<Retained> {
+        let value = object.value();
+        let since = volume::adopting_claim(&value).map(|_| Timestamp::MAX).or(volume::retained_since(&value))?;
+        Some(Retained { volume: object.key.name.to_string(), since })
+    }
+}
+
 impl Question {
     /// What has happened.
     pub fn what(&self) -> String {
@@ -131,14 +140,17 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
             by_application.entry(claims[name].whole()).or_default().push(name);
         }
         for (application, names) in by_application {
+            let (emptied, with_data): (Vec<&Object>, Vec<&Object>) =
+                retained_volumes(objects, &names).into_iter().partition(|one| one.meta.annotation(EMPTIED).is_some());
+            let is_retained = |name: &&str| with_data.iter().any(|one| volume::claim_of(one) == Some(key_of(name)));
             all.push(Question {
                 application: application.clone(),
                 claims: names.iter().map(|name| key_of(name).name.to_string()).collect(),
                 since: names.iter().filter_map(|name| claims[*name].created).min().unwrap_or_default(),
                 last_backup: names.iter().filter_map(|name| last_backup(name)).min(),
-                retained: retained_volume(objects, &names),
-                is_all_retained: names.iter().all(|name| retained_volume(objects, &[name]).is_some()),
-                has_emptied_volume: retained_volumes(objects, &names).iter().any(|(_, one)| is_emptied(one)),
+                retained: with_data.last().copied().and_then(Retained::of),
+                is_all_retained: names.iter().all(is_retained),
+                has_emptied_volume: !emptied.is_empty(),
                 has_other_replicas: has_other_replicas(&claims, application, &names),
             });
         }
@@ -162,27 +174,18 @@ fn has_other_replicas(claims: &Claims, application: &Target, in_question: &[&str
     claims.values().any(|claim| claim.whole() == application && !claim.is_spare && !groups.contains(&claim.group))
 }
 
-/// The retained volumes of these claims, each with the time of its release. That of an unfinished adoption is the last.
-fn retained_volumes<'a>(objects: &'a Snapshot, claims: &[&str]) -> Vec<(Timestamp, &'a Object)> {
+/// The retained volumes of these claims, in the order of their release.
+fn retained_volumes<'a>(objects: &'a Snapshot, claims: &[&str]) -> Vec<&'a Object> {
     let mut retained = Vec::new();
     for object in objects.list(VOLUME, "") {
-        if volume::claim_of(object).is_some_and(|claim| claims.contains(&name_of(&claim).as_str())) {
-            let value = object.value();
-            let time = volume::adopting_claim(&value).map(|_| Timestamp::MAX).or(volume::retained_since(&value));
-            retained.extend(time.map(|time| (time, &**object)));
+        if volume::claim_of(object).is_some_and(|claim| claims.contains(&name_of(&claim).as_str()))
+            && let Some(Retained { since, .. }) = Retained::of(object)
+        {
+            retained.push((since, &**object));
         }
     }
-    retained
-}
-
-fn is_emptied(volume: &Object) -> bool {
-    volume.meta.annotation(EMPTIED).is_some()
-}
-
-fn retained_volume(objects: &Snapshot, claims: &[&str]) -> Option<Retained> {
-    let with_data = retained_volumes(objects, claims).into_iter().filter(|(_, object)| !is_emptied(object));
-    let (since, last) = with_data.max_by_key(|(time, object)| (*time, object.meta.creation_timestamp))?;
-    Some(Retained { volume: last.key.name.to_string(), since })
+    retained.sort_by_key(|(since, object)| (*since, object.meta.creation_timestamp));
+    retained.into_iter().map(|(_, object)| object).collect()
 }
 
 /// The times of the backups with each claim, by `NAMESPACE/NAME`.
