@@ -1,7 +1,7 @@
 //! Looks after the other claims of the pods that an adoption restarts.
 //!
 //! Guarantees: before an adoption ends a pod, each of its claims that is being deleted has its volume retained. Volumes
-//! that were released together return together, so that no program starts on old data with a new log.
+//! that were released together return in one step, because a program must not start on old data with a new log.
 
 use std::collections::BTreeSet;
 
