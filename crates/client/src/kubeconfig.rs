@@ -7,6 +7,7 @@
 pub mod access;
 pub mod edit;
 mod entries;
+mod lock;
 mod merged;
 mod own;
 pub mod owner;

@@ -8,19 +8,16 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use stead_api::document::{parse_yaml, print_yaml};
 use stead_json::{Value, json};
 
+use super::lock::Lock;
 use super::owner::{as_owner, real};
 
 /// The largest kubeconfig.
 pub const BYTES_MAX: u64 = 16 << 20;
-/// How long to wait for another program's lock.
-const LOCK_WAIT: Duration = Duration::from_secs(5);
-const LOCK_PAUSE: Duration = Duration::from_millis(20);
 const READABLE_BY_ALL: u32 = 0o004;
 
 /// Side effects of a change that the user should know of.
@@ -135,7 +132,7 @@ fn keep_comments(path: &Path, text: &str) -> Result<Option<PathBuf>> {
     Ok(Some(kept))
 }
 
-fn beside(path: &Path, what: &str) -> PathBuf {
+pub(super) fn beside(path: &Path, what: &str) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{what}"));
     path.with_file_name(name)
@@ -152,6 +149,8 @@ fn write(path: &Path, bytes: &[u8]) -> io::Result<bool> {
     let is_open = before & READABLE_BY_ALL != 0;
     let mode = if is_open { 0o600 } else { before };
     let fresh = beside(path, &format!("stead-{}", std::process::id()));
+    // A killed process may have left it. In a container, each start has the same PID.
+    let _ = fs::remove_file(&fresh);
     let replace = || {
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(&fresh)?;
         file.set_permissions(fs::Permissions::from_mode(mode))?;
@@ -170,36 +169,6 @@ fn write(path: &Path, bytes: &[u8]) -> io::Result<bool> {
             fs::write(path, bytes).map(|()| is_open)
         }
         _ => Err(error),
-    }
-}
-
-/// client-go's lock: a file beside the kubeconfig that exists while a program changes it.
-struct Lock(Option<PathBuf>);
-
-impl Lock {
-    fn take(path: &Path) -> Result<Lock> {
-        let lock = beside(path, "lock");
-        let until = Instant::now() + LOCK_WAIT;
-        loop {
-            match File::options().write(true).create_new(true).mode(0o600).open(&lock) {
-                Ok(_) => return Ok(Lock(Some(lock))),
-                Err(error) if error.kind() != ErrorKind::AlreadyExists => return Ok(Lock(None)),
-                Err(_) if Instant::now() < until => std::thread::sleep(LOCK_PAUSE),
-                Err(_) => bail!(
-                    "{} is in use: another program is changing it, or ended while it did; if none is, remove {} and try again",
-                    path.display(),
-                    lock.display()
-                ),
-            }
-        }
-    }
-}
-
-impl Drop for Lock {
-    fn drop(&mut self) {
-        if let Some(path) = &self.0 {
-            let _ = fs::remove_file(path);
-        }
     }
 }
 
@@ -243,6 +212,34 @@ mod tests {
         let written = fs::metadata(&file).unwrap().ino();
         edit(&link, mark).unwrap();
         assert_eq!(fs::metadata(&file).unwrap().ino(), written, "nothing to write");
+        fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[test]
+    fn the_files_of_a_killed_writer_do_not_stop_the_next() {
+        let dir = scratch("killed");
+        for name in ["config.lock".into(), format!("config.stead-{}", std::process::id())] {
+            File::options().write(true).create_new(true).mode(0o600).open(dir.join(name)).unwrap();
+        }
+        edit(&dir.join("config"), mark).unwrap();
+        assert_eq!(Vec::from_iter(fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name())), ["config"]);
+        fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[test]
+    fn writers_at_once_lose_no_change() {
+        let dir = scratch("together");
+        let file = dir.join("config");
+        let count = |config: &mut Value| {
+            config["count"] = json!(config["count"].as_i64().unwrap_or(0) + 1);
+            true
+        };
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| (0..5).for_each(|_| drop(edit(&file, count).unwrap())));
+            }
+        });
+        assert_eq!(look(&file).unwrap()["count"], 20);
         fs::remove_dir_all(&dir).unwrap();
     }
 

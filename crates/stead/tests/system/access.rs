@@ -81,7 +81,7 @@ fn kubeconfigs_that_cannot_be_changed_say_why() {
     cluster.sh("cat noted.before-stead").says("# mine\nkind: Config # too\n");
     // Of several the one that kubectl writes.
     cluster.sh("KUBECONFIG=nowhere:noted stead up --data-dir data").says("/noted\n");
-    cluster.sh("printf '' > busy && touch busy.lock").ok();
+    cluster.sh("printf '' > busy && install -m 0 /dev/null busy.lock").ok();
     let told = up("busy").fails();
     assert!(told.contains("busy is in use: another program is changing it"), "{told}");
 }
