@@ -7,6 +7,7 @@ pub mod identity;
 pub mod moves;
 pub mod nfs;
 pub mod replicas;
+pub mod reservation;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec};
 use stead_api::names::dns1123_subdomain;

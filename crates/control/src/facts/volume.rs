@@ -82,10 +82,12 @@ pub fn cloned_from(claim: &Object) -> Option<Key> {
     (is_claim && is_near).then(|| Key::new(claim.key.kind, &claim.key.namespace, &source.name))
 }
 
-/// When a retained volume has lost its claim.
+/// When a retained volume has lost its claim. One that names its own uid never had that claim.
 pub fn retained_since(volume: &Value) -> Option<Timestamp> {
     let status = &volume["status"];
-    let is_retained = status["phase"] == "Released" && volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain";
+    let had_claim = volume["spec"]["claimRef"]["uid"].as_str().is_none_or(|uid| volume["metadata"]["uid"] != uid);
+    let is_retained =
+        had_claim && status["phase"] == "Released" && volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain";
     let time = status["lastPhaseTransitionTime"].as_str().and_then(|text| text.parse().ok());
     is_retained.then(|| time.unwrap_or_default())
 }

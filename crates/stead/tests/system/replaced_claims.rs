@@ -9,6 +9,8 @@ use crate::cluster::Cluster;
 use crate::plans::{await_next_second, refused};
 use crate::sets;
 
+const RETAIN: &str = r#"{"spec": {"persistentVolumeReclaimPolicy": "Retain"}}"#;
+
 fn install(cluster: &Cluster) {
     let mut set = sets::manifest(cluster, "db", &[]);
     set["metadata"]["namespace"] = json!("shop");
@@ -126,8 +128,7 @@ fn a_member_may_return_empty_from_a_scale_down_only_by_the_policy_of_its_set() {
 fn a_claim_that_is_made_for_its_retained_volume_is_no_problem() {
     let cluster = &protected("adopted-again");
     let volume = cluster.value("pvc data-db-1 -n shop", "{.spec.volumeName}");
-    let retain = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
-    cluster.kubectl(&format!("patch pv {volume} -p '{retain}'")).ok();
+    cluster.kubectl(&format!("patch pv {volume} -p '{RETAIN}'")).ok();
     cluster.sh("kubectl -n shop scale sts db --replicas 1 && kubectl -n shop delete pvc data-db-1").ok();
     cluster.wait(&format!("pv/{volume}"), "jsonpath={.status.phase}=Released");
     cluster.stead(&format!("volume adopt {volume}")).ok();
@@ -196,9 +197,7 @@ fn neither_a_second_accident_nor_an_interrupted_adoption_leads_to_an_empty_volum
     let volumes = || cluster.value("pvc data-db-0 wal-db-0", "{..volumeName}");
     let lose_claims = |starts: u32| {
         let lost = volumes();
-        cluster
-            .kubectl(&format!(r#"patch pv {lost} -p '{{"spec": {{"persistentVolumeReclaimPolicy": "Retain"}}}}'"#))
-            .ok();
+        cluster.kubectl(&format!("patch pv {lost} -p '{RETAIN}'")).ok();
         cluster.sh("kubectl delete pvc data-db-0 wal-db-0 --wait=false && kubectl delete pod db-0").ok();
         cluster.eventually(&format!("[ $(wc -l < log/starts) = {starts} ]"));
         cluster.wait("pod/db-0", "condition=Ready");
@@ -241,4 +240,47 @@ fn the_claims_of_a_pod_that_were_deleted_together_come_back_together() {
     cluster.stead(&adopt).says("claim default/wal-db-0 uses");
     cluster.eventually("[ $(wc -l < log/starts) = 3 ]");
     assert_eq!(cluster.sh("cat log/starts").ok().trim(), "/\n/\nold / old");
+}
+
+#[test]
+fn an_adoption_that_is_killed_before_it_deletes_the_claim_does_not_wait_for_the_next_accident() {
+    let cluster = &with_two_claims("adoption-given-up");
+    let full = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    let lose_claim = |starts: u32| {
+        cluster.sh("kubectl delete pvc data-db-0 --wait=false && kubectl delete pod db-0").ok();
+        cluster.eventually(&format!("[ $(wc -l < log/starts) = {starts} ]"));
+        cluster.sh("tail -1 log/starts").ok().trim().to_owned()
+    };
+    cluster.kubectl(&format!("patch pv {full} -p '{RETAIN}'")).ok();
+    lose_claim(2);
+    let state = || cluster.value(&format!("pv {full}"), "{.spec.claimRef.uid} {.status}");
+    let retained = state();
+
+    // The policy stops the command at the step where a kill leaves the reservation behind.
+    let rules = json!([{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["DELETE"],
+        "resources": ["persistentvolumeclaims"]}]);
+    let policy = json!({"matchConstraints": {"resourceRules": rules}, "validations": [{"expression": "false"}]});
+    for (kind, spec) in [("", policy), ("Binding", json!({"policyName": "stop", "validationActions": ["Deny"]}))] {
+        let object = json!({"apiVersion": "admissionregistration.k8s.io/v1", "metadata": {"name": "stop"},
+            "kind": format!("ValidatingAdmissionPolicy{kind}"), "spec": spec});
+        cluster.apply(&object.to_string());
+    }
+    cluster.eventually("! kubectl delete pvc data-db-0 --dry-run=server");
+    cluster.stead(&format!("volume adopt {full} --yes")).fails();
+    cluster.kubectl("delete validatingadmissionpolicybinding stop").ok();
+    assert!(cluster.stead("status").out.contains("by an adoption that has not finished"));
+
+    let text = cluster.value(&format!("pv {full}"), "{.metadata.annotations.stead\\.local/reservation}");
+    let mut reservation: serde_json::Value = serde_json::from_str(&text).unwrap();
+    reservation["until"] = json!("2020-01-01T00:00:00Z");
+    cluster.kubectl(&format!("annotate --overwrite pv {full} 'stead.local/reservation={reservation}'")).ok();
+    cluster.eventually("kubectl get events | grep AdoptionGivenUp");
+    assert_eq!(state(), retained);
+
+    cluster.kubectl("annotate pvc data-db-0 stead.local/may-start-empty=true").ok();
+    assert_eq!(lose_claim(3), "/ old");
+    advice(cluster, "kubectl");
+    cluster.stead(&format!("volume adopt {full} --yes")).ok();
+    cluster.eventually("[ \"$(tail -1 log/starts)\" = 'old / old' ]");
+    cluster.eventually("! kubectl get pv -o yaml | grep stead.local/reservation:");
 }

@@ -32,6 +32,7 @@ mod persistent;
 pub mod provision;
 pub mod rebalance;
 pub mod replicated;
+mod reservation;
 pub mod search;
 pub mod snapshot;
 pub mod snapshot_content;

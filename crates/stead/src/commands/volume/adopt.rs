@@ -9,16 +9,19 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use jiff::Timestamp;
 use stead_api::Key;
 use stead_backup_format::inventory::snapshot_of;
 use stead_cli::flags::Adopt;
 use stead_client::Client;
+use stead_control::facts::volume::adopting_claim;
 use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, STORAGE_CLASS, VOLUME, VOLUMES_DIRECTORY};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::{self, DIRECTORY_MADE, RESTORE_COMMAND};
 use stead_kinds::persistentvolume::identity::{ADOPT, DISMISSED};
 use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
+use stead_kinds::persistentvolume::reservation::Reservation;
 use stead_kinds::persistentvolume::{SHARED_FROM, disks};
 use stead_node::node_of_directory;
 use stead_planner::claims::{KINDS, claims_in, name_of};
@@ -156,9 +159,14 @@ fn choice(volume: &Value, chosen: &Data, all: &[Data]) -> Value {
     json!({"metadata": {"uid": volume["metadata"]["uid"], "annotations": annotations}})
 }
 
-pub(super) fn bound_claim(volume: &Value) -> Option<Key> {
+/// The claim in a volume's `claimRef`, which may be gone or yet to come.
+pub(super) fn named_claim(volume: &Value) -> Key {
     let part = |field: &str| volume["spec"]["claimRef"][field].as_str().unwrap_or_default();
-    (volume["status"]["phase"] == "Bound").then(|| Key::new(CLAIM, part("namespace"), part("name")))
+    Key::new(CLAIM, part("namespace"), part("name"))
+}
+
+pub(super) fn bound_claim(volume: &Value) -> Option<Key> {
+    (volume["status"]["phase"] == "Bound").then(|| named_claim(volume))
 }
 
 fn await_adoption(client: Client, claim: &Key, data: &Data) -> Result<()> {
@@ -240,6 +248,7 @@ fn adopt_orphan(client: Client, asked: &Adopt, data: &Data) -> Result<Key> {
         occupant.fit(&mut volume["spec"]);
         let history = inherited_history(client, &claim, data, &volume)?;
         attach(&mut volume, &history);
+        Reservation::new(&volume, Timestamp::now()).attach(&mut volume);
     }
     ensure!(client.create_object(VOLUME, &volume, MANAGER)?, "somebody else has adopted it meanwhile");
     create_claims(client, &[Reserved { claim: claim.clone(), volume, occupant }])?;
@@ -302,8 +311,11 @@ fn choose_copy<'a>(
     }
     let mut reserved = Vec::new();
     let mut chosen = Vec::new();
-    for ((mut one, data), patch) in wanted.into_iter().zip(patches) {
+    for ((mut one, data), mut patch) in wanted.into_iter().zip(patches) {
         let key = Key::new(VOLUME, "", &data.directory);
+        if one.occupant.is_some() {
+            Reservation::new(&one.volume, Timestamp::now()).attach(&mut patch);
+        }
         client.patch_object(&key, &patch)?;
         one.volume = client.object(&key)?.context("the volume was deleted meanwhile")?;
         chosen.insert(0, (one.claim.clone(), data));
@@ -383,12 +395,14 @@ fn create_claims(client: Client, all: &[Reserved]) -> Result<()> {
     for Reserved { claim, volume, occupant } in all {
         let mut successor = claim_for(claim, volume);
         if let Some(occupant) = occupant {
+            ensure_reserved(client, claim, volume)?;
             occupant.make_way_for(client, &mut successor)?;
         }
         successors.push(successor);
     }
     for (Reserved { claim, volume, occupant }, successor) in all.iter().zip(successors) {
         if let Some(occupant) = occupant {
+            ensure_reserved(client, claim, volume)?;
             occupant.end_pods(client)?;
         }
         client
@@ -396,6 +410,20 @@ fn create_claims(client: Client, all: &[Reserved]) -> Result<()> {
             .context("the volume is reserved, but its claim was refused")?;
         deliver(client, claim, History::of(volume))?;
     }
+    Ok(())
+}
+
+/// The controller ends the reservation of a command that stalls, and somebody may delete the volume.
+fn ensure_reserved(client: Client, claim: &Key, volume: &Value) -> Result<()> {
+    let name = volume["metadata"]["name"].as_str().unwrap_or_default();
+    let now = client.object(&Key::new(VOLUME, "", name))?.unwrap_or_default();
+    let uid = &now["spec"]["claimRef"]["uid"];
+    let is_taken = uid.is_string() && client.object(claim)?.is_some_and(|claim| claim["metadata"]["uid"] == *uid);
+    ensure!(
+        is_taken || adopting_claim(&now).as_ref() == Some(claim),
+        "volume {name} is no longer reserved for claim {}; run this again",
+        name_of(claim)
+    );
     Ok(())
 }
 

@@ -9,13 +9,13 @@ use anyhow::Result;
 use jiff::SignedDuration;
 use stead_api::Key;
 use stead_client::Client;
-use stead_control::facts::volume::retained_since;
-use stead_control::names::{CLAIM, VOLUME};
+use stead_control::facts::volume::{adopting_claim, retained_since};
+use stead_control::names::VOLUME;
 use stead_json::{Value, json};
 use stead_kinds::statefulset::EMPTIED;
 use stead_planner::claims::name_of;
 
-use super::adopt::bound_claim;
+use super::adopt::{bound_claim, named_claim};
 use super::replace_claim::pods_of;
 use crate::complain;
 
@@ -60,12 +60,10 @@ pub fn released_with<'a>(chosen: &Value, claim: &Key, volumes: &'a [Value]) -> O
     let is_emptied = |volume: &Value| volume["metadata"]["annotations"][EMPTIED].is_string();
     let mut candidates = Vec::new();
     for volume in volumes.iter().filter(|volume| is_emptied(volume) == is_emptied(chosen)) {
-        let reference = &volume["spec"]["claimRef"];
-        let part = |field: &str| reference[field].as_str().unwrap_or_default();
-        if Key::new(CLAIM, part("namespace"), part("name")) != *claim || bound_claim(volume).is_some() {
+        if named_claim(volume) != *claim || bound_claim(volume).is_some() {
             continue;
         }
-        if reference["uid"].is_null() {
+        if adopting_claim(volume).is_some() {
             return Some(volume);
         }
         if let Some(own) = retained_since(volume)
@@ -80,6 +78,8 @@ pub fn released_with<'a>(chosen: &Value, claim: &Key, volumes: &'a [Value]) -> O
 
 #[cfg(test)]
 mod tests {
+    use stead_control::names::CLAIM;
+
     use super::*;
 
     fn released(name: &str, claim: &str, second: i64) -> Value {
@@ -100,6 +100,8 @@ mod tests {
         volumes[1]["metadata"]["annotations"][EMPTIED] = json!("then");
         assert_eq!(along(104, &volumes), "a");
         volumes[0]["spec"]["claimRef"]["uid"] = Value::Null;
+        assert_eq!(along(200, &volumes), "");
+        volumes[0]["metadata"]["annotations"]["pv.kubernetes.io/provisioned-by"] = json!("stead.local/directory");
         assert_eq!(along(200, &volumes), "a");
         volumes[0]["status"]["phase"] = json!("Bound");
         assert_eq!(along(200, &volumes), "");

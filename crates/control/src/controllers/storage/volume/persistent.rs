@@ -10,7 +10,7 @@ use stead_kinds::defaulting::put;
 use stead_kinds::statefulset::EMPTIED;
 use stead_planner::replacements::is_emptied;
 
-use super::{directory, nfs};
+use super::{directory, nfs, reservation};
 use crate::controllers::storage::volume::search::{find_volume, promised, reserved};
 use crate::facts::names::{CLAIM, DIRECTORY_PROVISIONER, VOLUME};
 use crate::facts::volume::{VOLUME_PROTECTION, class_name, volume_name};
@@ -29,6 +29,9 @@ pub fn reconcile(view: &View, volume: &Arc<Object>) -> Plan {
     }
     if !finalizers::has(volume, VOLUME_PROTECTION) {
         plan.update(VOLUME, finalizers::with(volume, VOLUME_PROTECTION));
+        return plan;
+    }
+    if reservation::keep_or_end(view, volume, &mut plan) {
         return plan;
     }
     let typed = volume.view::<PersistentVolume>();
