@@ -9,6 +9,7 @@ pub mod mounts;
 mod points;
 mod promises;
 pub mod protection;
+mod remains;
 pub mod replacements;
 mod steps;
 mod subjects;

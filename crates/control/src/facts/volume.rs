@@ -92,6 +92,13 @@ pub fn retained_since(volume: &Value) -> Option<Timestamp> {
     is_retained.then(|| time.unwrap_or_default())
 }
 
+/// When a volume was provisioned, if that was for the claim that it has or has last had. Nobody has chosen its data.
+pub fn made_for_claim_at(volume: &Value) -> Option<Timestamp> {
+    let metadata = &volume["metadata"];
+    let is_named_after_claim = metadata["name"].as_str()?.contains(volume["spec"]["claimRef"]["uid"].as_str()?);
+    metadata["creationTimestamp"].as_str().filter(|_| is_named_after_claim)?.parse().ok()
+}
+
 /// The claim for which an adoption has reserved a volume that is not bound yet.
 pub fn adopting_claim(volume: &Value) -> Option<Key> {
     let spec = &volume["spec"];

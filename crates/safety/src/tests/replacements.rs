@@ -84,3 +84,39 @@ fn a_repository_shows_a_reinstallation_only_by_the_backups_of_this_cluster() {
     assert_eq!(with_backup("", 300), "");
     assert_eq!(with_backup("stranger", 100), "");
 }
+
+#[test]
+fn a_volume_that_has_replaced_another_is_not_the_only_way_back() {
+    let world = &mut world();
+    let advice = |world: &World| advice(world, &Sightings::new()).concat();
+    let metadata = json!({"creationTimestamp": at(400), "annotations": {EMPTIED: at(400)}});
+    change(world, CLAIM, "data-db-1", json!({"metadata": metadata}));
+    let retain = |world: &mut World, uid: &str, from, to| {
+        let claim = json!({"namespace": "default", "name": "data-db-1", "uid": uid});
+        let volume = json!({"metadata": {"creationTimestamp": at(from)},
+            "spec": {"persistentVolumeReclaimPolicy": "Retain", "claimRef": claim},
+            "status": {"phase": "Released", "lastPhaseTransitionTime": at(to)}});
+        change(world, VOLUME, &format!("pvc-{uid}"), volume);
+    };
+    retain(world, "second", 200, 400);
+    back_up(world, "of-second", 300, None);
+    assert!(advice(world).ends_with("otherwise `stead volume adopt pvc-second` brings back a retained volume"));
+
+    back_up(world, "of-first", 100, None);
+    let both = "at 1970-01-01T00:03:20Z. If that one had your data, `stead volume adopt pvc-second` brings back a \
+                retained volume. If it had stayed empty, `stead ";
+    assert!(advice(world).contains(&format!("{both}restore sts/db -n default --before 1970-01-01T00:01:41Z`")));
+    let spec = |policy: &str| json!({"spec": {"persistentVolumeReclaimPolicy": policy}});
+    change(world, VOLUME, "pvc-second", spec("Delete"));
+    let volumes = json!([{"claim": "data-db-1", "created": at(200)}]);
+    change(world, SET_BACKUP, "of-second", json!({"status": {"volumes": volumes}}));
+    let text = advice(world);
+    assert!(text.contains("--before 1970-01-01T00:05:01Z") && text.contains("--before 1970-01-01T00:01:41Z"), "{text}");
+    change(world, VOLUME, "pvc-second", spec("Retain"));
+    retain(world, "first", 50, 200);
+    assert!(advice(world).contains(&format!("{both}volume adopt pvc-first`")), "{}", advice(world));
+
+    // The backup of a volume that is known to have started empty does not outdate the volume before it.
+    change(world, VOLUME, "pvc-second", json!({"metadata": {"annotations": {EMPTIED: at(200)}}}));
+    assert!(advice(world).contains("otherwise `stead volume adopt pvc-first`"), "{}", advice(world));
+}

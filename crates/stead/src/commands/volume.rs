@@ -5,6 +5,7 @@ mod adoption_note;
 mod companions;
 pub(crate) mod copies;
 pub(crate) mod dismiss;
+mod earlier_data;
 pub mod promote;
 pub mod rebalance;
 pub mod replace_claim;

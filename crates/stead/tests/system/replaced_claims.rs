@@ -284,3 +284,22 @@ fn an_adoption_that_is_killed_before_it_deletes_the_claim_does_not_wait_for_the_
     cluster.eventually("[ \"$(tail -1 log/starts)\" = 'old / old' ]");
     cluster.eventually("! kubectl get pv -o yaml | grep stead.local/reservation:");
 }
+
+#[test]
+fn an_accident_after_a_reinstallation_leads_to_the_data_from_before_that() {
+    let cluster = &protected("reinstalled-and-deleted");
+    cluster.kubectl("delete namespace shop").ok();
+    install(cluster);
+    let empty = cluster.value("pvc data-db-0 -n shop", "{.spec.volumeName}");
+    cluster.kubectl(&format!("patch pv {empty} -p '{RETAIN}'")).ok();
+    cluster.kubectl("-n shop annotate pvc data-db-1 stead.local/may-start-empty=true").ok();
+    cluster.sh("kubectl -n shop delete pvc data-db-0 --wait=false && kubectl -n shop delete pod db-0").ok();
+    cluster.eventually("kubectl -n shop wait pod/db-0 --for condition=Ready");
+
+    assert!(advice(cluster, "stead volume adopt").ends_with(&empty));
+    let question = cluster.stead(&format!("volume adopt {empty}")).fails();
+    assert!(question.contains("in the place of an earlier volume, and may lack its data"), "{question}");
+    let restore = advice(cluster, "stead restore");
+    cluster.sh(&format!("{restore} --yes --data-dir data")).ok();
+    cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/orders");
+}

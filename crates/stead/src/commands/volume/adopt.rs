@@ -31,6 +31,7 @@ use super::adoption_note::{attach, deliver, inherited_history, note_of_choice};
 use super::companions;
 use super::copies::{self, Data, Kind};
 use super::dismiss;
+use super::earlier_data;
 use super::replace_claim::{self, Occupant};
 use crate::commands::catalog::{local, notes};
 use crate::commands::restore::MANAGER;
@@ -290,11 +291,7 @@ fn choose_copy<'a>(
     }
     let claim = new_claim_key(asked, data)?;
     let mut wanted = Vec::new();
-    if let Some(time) = &data.emptied {
-        complain!(
-            "stead: {name} started empty at {time}, in the place of a deleted claim's volume, and lacks its data"
-        );
-    }
+    earlier_data::warn(client, volume)?;
     if asked.claim.is_none() {
         wanted = retained_along(client, &claim, data, volume, all)?;
     }

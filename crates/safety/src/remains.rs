@@ -1,0 +1,227 @@
+//! Finds what is left of deleted claims, in retained volumes and backups, and says how to get it back.
+//!
+//! A name can have had several claims. Only a StatefulSet marks one that starts empty, so after a reinstallation Stead
+//! cannot tell which of them had the data. It then names both ways back, and leaves the choice to the owner.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use stead_api::Object;
+use stead_control::facts::{cluster, volume};
+use stead_control::names::{SET_BACKUP, SNAPSHOT_CONTENT, VOLUME};
+use stead_control::retained_backup;
+use stead_kinds::statefulset::EMPTIED;
+use stead_kinds::stead::Phase;
+use stead_kinds::stead::set_backup::{BackupStatus, RetainedRecord};
+use stead_planner::claims::{key_of, name_of};
+use stead_planner::target::Target;
+use stead_store::Snapshot;
+use stead_transfer::repository::identity;
+
+use crate::Sightings;
+
+#[derive(Debug)]
+pub struct Remains {
+    last: Generation,
+    /// When the claim with the latest data was made, and what is left from before that.
+    earlier: Option<(Timestamp, Generation)>,
+    /// Whether a claim in between has left a volume too, which had started empty.
+    has_emptied_volume: bool,
+}
+
+/// The latest data from before a time.
+#[derive(Debug)]
+struct Generation {
+    /// Later backups may be from between the deletion and the new claim, and have neither.
+    last_backup: Option<Saved>,
+    retained: Option<Retained>,
+    is_all_retained: bool,
+}
+
+/// A claim in a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Saved {
+    time: Timestamp,
+    claim_created: Option<Timestamp>,
+}
+
+/// The volume of a deleted claim.
+#[derive(Clone, Debug)]
+struct Retained {
+    since: Timestamp,
+    created: Option<Timestamp>,
+    volume: String,
+    claim: String,
+    /// See [`volume::made_for_claim_at`].
+    made_at: Option<Timestamp>,
+    has_started_empty: bool,
+}
+
+impl Retained {
+    /// The volume of an unfinished adoption counts as the latest.
+    fn of(object: &Object) -> Option<Retained> {
+        let value = object.value();
+        Some(Retained {
+            since: volume::adopting_claim(&value).map(|_| Timestamp::MAX).or(volume::retained_since(&value))?,
+            created: object.meta.creation_timestamp,
+            volume: object.key.name.to_string(),
+            claim: name_of(&volume::claim_of(object)?),
+            made_at: volume::made_for_claim_at(&value),
+            has_started_empty: object.meta.annotation(EMPTIED).is_some(),
+        })
+    }
+
+    fn was_in_use_at(&self, time: Timestamp) -> bool {
+        self.created <= Some(time) && time < self.since
+    }
+}
+
+impl Remains {
+    /// `claims` are the new claims, by `NAMESPACE/NAME`.
+    pub fn of(objects: &Snapshot, backups: &BackupTimes, claims: &[&str]) -> Remains {
+        let (emptied, with_data): (Vec<Retained>, Vec<Retained>) =
+            retained_volumes(objects, claims).into_iter().partition(|one| one.has_started_empty);
+        let generation_before = |end: Timestamp| {
+            let last_backup = |claim: &str| {
+                let created = objects.get(&key_of(claim))?.meta.creation_timestamp?;
+                let is_empty = |time| emptied.iter().any(|one| one.claim == claim && one.was_in_use_at(time));
+                backups.before(claim, created.min(end)).find(|saved| !is_empty(saved.time))
+            };
+            let volumes = Vec::from_iter(with_data.iter().filter(|one| one.since <= end && one.made_at != Some(end)));
+            Generation {
+                last_backup: claims.iter().filter_map(|claim| last_backup(claim)).min(),
+                retained: volumes.last().copied().cloned(),
+                is_all_retained: claims.iter().all(|claim| volumes.iter().any(|one| one.claim == *claim)),
+            }
+        };
+        let last = generation_before(Timestamp::MAX);
+        let earlier =
+            last.made_at().map(|time| (time, generation_before(time))).filter(|(_, earlier)| !earlier.is_empty());
+        Remains { last, earlier, has_emptied_volume: !emptied.is_empty() }
+    }
+
+    pub fn way_back(&self, application: &Target, has_other_replicas: bool) -> String {
+        let mut way_back = self.last.way_back(application, has_other_replicas);
+        if let Some((time, earlier)) = &self.earlier {
+            way_back = format!(
+                "the claim before this one was made anew too, at {time}. If that one had your data, {way_back}. If it \
+                 had stayed empty, {}",
+                earlier.way_back(application, has_other_replicas)
+            );
+        }
+        if self.has_emptied_volume {
+            way_back += "; `stead volume list` also shows volumes that started empty, with what was written since";
+        }
+        way_back
+    }
+}
+
+impl Generation {
+    fn is_empty(&self) -> bool {
+        self.last_backup.is_none() && self.retained.is_none()
+    }
+
+    /// When the claim was made whose data [`Generation::way_back`] leads to.
+    fn made_at(&self) -> Option<Timestamp> {
+        match self.best_volume() {
+            Some(retained) => retained.made_at,
+            None => self.last_backup?.claim_created,
+        }
+    }
+
+    /// Such a volume is of a claim before the one that was backed up.
+    fn is_outdated(&self, retained: &Retained) -> bool {
+        self.last_backup.is_some_and(|saved| retained.since.as_second() < saved.time.as_second())
+    }
+
+    fn best_volume(&self) -> Option<&Retained> {
+        self.retained.as_ref().filter(|retained| self.is_all_retained && !self.is_outdated(retained))
+    }
+
+    fn way_back(&self, application: &Target, has_other_replicas: bool) -> String {
+        if let Some(Retained { volume, .. }) = self.best_volume() {
+            return format!("`stead volume adopt {volume}` brings back a retained volume");
+        }
+        let application = application.arguments();
+        let mut way_back = if let Some(Saved { time, .. }) = self.last_backup {
+            let end = Timestamp::from_second(time.as_second() + 1).unwrap_or(time);
+            let who = if has_other_replicas { "all replicas" } else { "it" };
+            format!("`stead restore {application} --before {end}` takes {who} back to its last backup")
+        } else {
+            format!("`stead backups {application}` shows whether a backup has that")
+        };
+        if let Some(retained) = &self.retained {
+            let flaw = if self.is_outdated(retained) {
+                format!("it was last used at {}, before that backup", retained.since)
+            } else {
+                "not all claims have one".into()
+            };
+            way_back +=
+                &format!(" (`stead volume adopt {}` brings back a retained volume, but {flaw})", retained.volume);
+        }
+        way_back
+    }
+}
+
+/// The retained volumes of these claims, in the order of their release.
+fn retained_volumes(objects: &Snapshot, claims: &[&str]) -> Vec<Retained> {
+    let mut retained = Vec::new();
+    for object in objects.list(VOLUME, "") {
+        if volume::claim_of(object).is_some_and(|claim| claims.contains(&name_of(&claim).as_str())) {
+            retained.extend(Retained::of(object));
+        }
+    }
+    retained.sort_by_key(|one| (one.since, one.created));
+    retained
+}
+
+/// The times of the backups with each claim, by `NAMESPACE/NAME`.
+#[derive(Default)]
+pub struct BackupTimes(BTreeMap<String, BTreeMap<Timestamp, Saved>>);
+
+impl BackupTimes {
+    pub fn of(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> BackupTimes {
+        let mut times = BackupTimes::default();
+        for backup in objects.list(SET_BACKUP, namespace).filter(|backup| Phase::of(backup) == Phase::Ready) {
+            times.add_local(&backup.key.namespace, &BackupStatus::of(backup));
+        }
+        // Retained backups and those in repositories outlast their namespace.
+        for content in objects.list(SNAPSHOT_CONTENT, "") {
+            if let Some(record) = content.meta.annotation(retained_backup::RECORD).and_then(RetainedRecord::parse)
+                && let Some(namespace) = content.value()["spec"]["volumeSnapshotRef"]["namespace"].as_str()
+            {
+                times.add_local(namespace, &record.status);
+            }
+        }
+        let own = identity::of(&objects.get(&cluster::key()).map(|one| one.value()).unwrap_or_default());
+        let listed = Vec::from_iter(sightings.values().filter_map(|seen| seen.backups.as_deref()).flatten());
+        let lineage = own.lineage(&listed);
+        for backup in listed.into_iter().filter(|backup| backup.damage.is_none() && lineage.contains(&backup.id)) {
+            for (claim, created) in &backup.claims {
+                times.add(claim.clone(), Saved { time: backup.time, claim_created: Some(*created) });
+            }
+        }
+        times
+    }
+
+    fn add_local(&mut self, namespace: &str, status: &BackupStatus) {
+        let Some(time) = status.time() else { return };
+        for volume in &status.volumes {
+            self.add(format!("{namespace}/{}", volume.claim), Saved { time, claim_created: volume.created });
+        }
+    }
+
+    fn add(&mut self, claim: String, saved: Saved) {
+        self.0.entry(claim).or_default().insert(saved.time, saved);
+    }
+
+    /// The last one that has an earlier claim with this name.
+    pub fn last_before(&self, claim: &Object) -> Option<Timestamp> {
+        self.before(&name_of(&claim.key), claim.meta.creation_timestamp?).next().map(|saved| saved.time)
+    }
+
+    /// The last one first.
+    fn before(&self, claim: &str, time: Timestamp) -> impl Iterator<Item = Saved> {
+        self.0.get(claim).into_iter().flat_map(move |times| times.range(..time).rev().map(|(_, saved)| *saved))
+    }
+}
