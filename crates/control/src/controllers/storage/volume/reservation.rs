@@ -81,7 +81,8 @@ mod tests {
         let claim = format!("pvc data {OCCUPANT}");
         expect![[r#"
             wake in 55 s
-        "#]].assert_eq(&plan(&claim, 5, Value::Null));
+        "#]]
+        .assert_eq(&plan(&claim, 5, Value::Null));
         expect![[r#"
             update PersistentVolume old {"metadata":{"annotations":{"stead.local/restored-data":null,"stead.local/reservation":null}},"spec":{"claimRef":{"uid":"deleted"}}}
             event persistentvolumeclaims/default/data Warning AdoptionGivenUp: The adoption of volume old was interrupted, and this claim keeps its own volume
@@ -92,13 +93,16 @@ mod tests {
     fn a_reservation_lasts_from_the_deletion_of_its_claim_until_the_next_has_the_volume() {
         expect![[r#"
             wake in 10 s
-        "#]].assert_eq(&plan(&format!("pvc data deleting {OCCUPANT}"), 600, Value::Null));
+        "#]]
+        .assert_eq(&plan(&format!("pvc data deleting {OCCUPANT}"), 600, Value::Null));
         expect![[r#"
             status PersistentVolume old {"phase":"Available"}
             wake in 10 s
-        "#]].assert_eq(&plan("", 600, Value::Null));
+        "#]]
+        .assert_eq(&plan("", 600, Value::Null));
         expect![[r#"
             update PersistentVolume old {"metadata":{"annotations":{"stead.local/reservation":null}}}
-        "#]].assert_eq(&plan("pvc data", 600, json!("pvc-data")));
+        "#]]
+        .assert_eq(&plan("pvc data", 600, json!("pvc-data")));
     }
 }
