@@ -20,6 +20,9 @@ use stead_transfer::repository::identity;
 
 use crate::Sightings;
 
+/// The next advice names the others.
+const VOLUMES_NAMED_MAX: usize = 3;
+
 #[derive(Debug)]
 pub struct Remains {
     last: Generation,
@@ -34,7 +37,8 @@ pub struct Remains {
 struct Generation {
     /// Later backups may be from between the deletion and the new claim, and have neither.
     last_backup: Option<Saved>,
-    retained: Option<Retained>,
+    /// The last one of each pod. An adoption brings back the others that the pod has lost with it.
+    retained: Vec<Retained>,
     is_all_retained: bool,
 }
 
@@ -77,8 +81,9 @@ impl Retained {
 }
 
 impl Remains {
-    /// `claims` are the new claims, by `NAMESPACE/NAME`.
-    pub fn of(objects: &Snapshot, backups: &BackupTimes, claims: &[&str]) -> Remains {
+    /// `pods` has the new claims of each pod, by `NAMESPACE/NAME`.
+    pub fn of(objects: &Snapshot, backups: &BackupTimes, pods: &[Vec<&str>]) -> Remains {
+        let claims = &pods.concat();
         let (emptied, with_data): (Vec<Retained>, Vec<Retained>) =
             retained_volumes(objects, claims).into_iter().partition(|one| one.has_started_empty);
         let generation_before = |end: Timestamp| {
@@ -88,11 +93,21 @@ impl Remains {
                 backups.before(claim, created.min(end)).find(|saved| !is_empty(saved.time))
             };
             let volumes = Vec::from_iter(with_data.iter().filter(|one| one.since <= end && one.made_at != Some(end)));
-            Generation {
+            let mut generation = Generation {
                 last_backup: claims.iter().filter_map(|claim| last_backup(claim)).min(),
-                retained: volumes.last().copied().cloned(),
-                is_all_retained: claims.iter().all(|claim| volumes.iter().any(|one| one.claim == *claim)),
+                retained: Vec::new(),
+                is_all_retained: true,
+            };
+            for pod in pods {
+                let last = volumes.iter().copied().rfind(|one| pod.contains(&one.claim.as_str()));
+                let comes_along = |claim: &&str| {
+                    let mut own = volumes.iter().filter(|one| one.claim == *claim);
+                    last.is_some_and(|last| own.any(|one| volume::is_one_accident(one.since, last.since)))
+                };
+                generation.is_all_retained &= pod.iter().all(comes_along);
+                generation.retained.extend(last.cloned());
             }
+            generation
         };
         let last = generation_before(Timestamp::MAX);
         let earlier =
@@ -118,29 +133,41 @@ impl Remains {
 
 impl Generation {
     fn is_empty(&self) -> bool {
-        self.last_backup.is_none() && self.retained.is_none()
+        self.last_backup.is_none() && self.retained.is_empty()
     }
 
     /// When the claim was made whose data [`Generation::way_back`] leads to.
     fn made_at(&self) -> Option<Timestamp> {
-        match self.best_volume() {
-            Some(retained) => retained.made_at,
-            None => self.last_backup?.claim_created,
+        if self.are_volumes_best() {
+            self.retained.iter().filter_map(|one| one.made_at).max()
+        } else {
+            self.last_backup?.claim_created
         }
     }
 
-    /// Such a volume is of a claim before the one that was backed up.
-    fn is_outdated(&self, retained: &Retained) -> bool {
-        self.last_backup.is_some_and(|saved| retained.since.as_second() < saved.time.as_second())
+    /// A volume of a claim before the one that was backed up.
+    fn outdated(&self) -> Option<&Retained> {
+        let saved = self.last_backup?;
+        self.retained.iter().find(|one| one.since.as_second() < saved.time.as_second())
     }
 
-    fn best_volume(&self) -> Option<&Retained> {
-        self.retained.as_ref().filter(|retained| self.is_all_retained && !self.is_outdated(retained))
+    fn are_volumes_best(&self) -> bool {
+        self.is_all_retained && self.outdated().is_none()
+    }
+
+    fn adoptions(&self) -> String {
+        let named = self.retained.iter().take(VOLUMES_NAMED_MAX);
+        let commands = Vec::from_iter(named.map(|one| format!("`stead volume adopt {}`", one.volume))).join(" and ");
+        match self.retained.len() {
+            1 => format!("{commands} brings back a retained volume"),
+            ..=VOLUMES_NAMED_MAX => format!("{commands} bring back the retained volumes"),
+            _ => format!("{commands} bring back the first retained volumes"),
+        }
     }
 
     fn way_back(&self, application: &Target, has_other_replicas: bool) -> String {
-        if let Some(Retained { volume, .. }) = self.best_volume() {
-            return format!("`stead volume adopt {volume}` brings back a retained volume");
+        if self.are_volumes_best() {
+            return self.adoptions();
         }
         let application = application.arguments();
         let mut way_back = if let Some(Saved { time, .. }) = self.last_backup {
@@ -150,14 +177,12 @@ impl Generation {
         } else {
             format!("`stead backups {application}` shows whether a backup has that")
         };
-        if let Some(retained) = &self.retained {
-            let flaw = if self.is_outdated(retained) {
-                format!("it was last used at {}, before that backup", retained.since)
-            } else {
-                "not all claims have one".into()
+        if !self.retained.is_empty() {
+            let flaw = match self.outdated() {
+                Some(retained) => format!("that data was last used at {}, before the backup", retained.since),
+                None => "not all claims have one of that time".into(),
             };
-            way_back +=
-                &format!(" (`stead volume adopt {}` brings back a retained volume, but {flaw})", retained.volume);
+            way_back += &format!(" ({}, but {flaw})", self.adoptions());
         }
         way_back
     }

@@ -94,7 +94,7 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
                 application: application.clone(),
                 claims: names.iter().map(|name| key_of(name).name.to_string()).collect(),
                 since: names.iter().filter_map(|name| claims[*name].created).min().unwrap_or_default(),
-                remains: Remains::of(objects, &backup_times, &names),
+                remains: Remains::of(objects, &backup_times, &by_pod(&claims, &names)),
                 has_other_replicas: has_other_replicas(&claims, application, &names),
             });
         }
@@ -111,6 +111,14 @@ pub(crate) fn doubt_empty_backups(promises: &mut [Verdict], claim: &Claim, is_op
             promise.why += "; it may be empty, because the claim was made anew";
         }
     }
+}
+
+fn by_pod<'a>(claims: &Claims, names: &[&'a str]) -> Vec<Vec<&'a str>> {
+    let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for name in names {
+        groups.entry(&claims[*name].group).or_default().push(name);
+    }
+    groups.into_values().collect()
 }
 
 fn has_other_replicas(claims: &Claims, application: &Target, in_question: &[&str]) -> bool {

@@ -1,6 +1,6 @@
 //! Accessors for claims, volumes and storage classes.
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use stead_api::{Key, Object};
 use stead_json::Value;
@@ -10,6 +10,8 @@ use crate::facts::state::SELECTED_NODE;
 
 /// The finalizer that keeps a volume while a claim is bound to it (V-13).
 pub const VOLUME_PROTECTION: &str = "kubernetes.io/pv-protection";
+/// The claims that wait for the end of one pod go within moments of each other.
+const RELEASE_SPREAD: SignedDuration = SignedDuration::from_secs(5);
 
 pub fn claim_spec(claim: &Object) -> k8s_openapi::api::core::v1::PersistentVolumeClaimSpec {
     claim.view::<PersistentVolumeClaim>().spec.clone().unwrap_or_default()
@@ -90,6 +92,11 @@ pub fn retained_since(volume: &Value) -> Option<Timestamp> {
         had_claim && status["phase"] == "Released" && volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain";
     let time = status["lastPhaseTransitionTime"].as_str().and_then(|text| text.parse().ok());
     is_retained.then(|| time.unwrap_or_default())
+}
+
+/// Whether volumes of one pod that were released at these times belong together.
+pub fn is_one_accident(one: Timestamp, other: Timestamp) -> bool {
+    one.duration_since(other).abs() <= RELEASE_SPREAD
 }
 
 /// When a volume was provisioned, if that was for the claim that it has or has last had. Nobody has chosen its data.

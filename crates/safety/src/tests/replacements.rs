@@ -39,7 +39,7 @@ fn no_backup_of_an_emptied_claim_reassures_until_its_owner_answers() {
     let spec = json!({"persistentVolumeReclaimPolicy": "Retain", "claimRef": claim});
     let status = |second| json!({"phase": "Released", "lastPhaseTransitionTime": at(second)});
     change(world, VOLUME, "old", json!({"spec": spec, "status": status(70)}));
-    assert!(advice(world).contains("otherwise `stead restore") && advice(world).contains("01:10Z, before that backup"));
+    assert!(advice(world).contains("otherwise `stead restore") && advice(world).contains("01:10Z, before the backup"));
     // An earlier adoption has left the empty volume, which is the younger one.
     change(world, VOLUME, "old", json!({"status": status(199)}));
     let metadata = json!({"creationTimestamp": at(50)});
@@ -119,4 +119,30 @@ fn a_volume_that_has_replaced_another_is_not_the_only_way_back() {
     // The backup of a volume that is known to have started empty does not outdate the volume before it.
     change(world, VOLUME, "pvc-second", json!({"metadata": {"annotations": {EMPTIED: at(200)}}}));
     assert!(advice(world).contains("otherwise `stead volume adopt pvc-first`"), "{}", advice(world));
+}
+
+#[test]
+fn volumes_are_advised_only_if_each_pod_gets_all_of_one_accident() {
+    let world = &mut world();
+    let advice = |world: &World| advice(world, &Sightings::new()).concat();
+    let templates = json!([{"metadata": {"name": "data"}}, {"metadata": {"name": "wal"}}]);
+    change(world, STATEFUL_SET, "db", json!({"spec": {"volumeClaimTemplates": templates}}));
+    let release = |world: &mut World, claim: &str, second| {
+        let reference = json!({"namespace": "default", "name": claim, "uid": "deleted"});
+        let volume = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain", "claimRef": reference},
+            "status": {"phase": "Released", "lastPhaseTransitionTime": at(second)}});
+        change(world, VOLUME, &format!("old-{claim}"), volume);
+    };
+    for (claim, second) in [("data-db-0", 301), ("wal-db-0", 300), ("data-db-1", 350), ("wal-db-1", 351)] {
+        let metadata = json!({"creationTimestamp": at(400), "annotations": {EMPTIED: at(400)}});
+        change(world, CLAIM, claim, json!({"metadata": metadata, "spec": {"volumeName": claim}}));
+        release(world, claim, second);
+    }
+    back_up(world, "whole", 200, None);
+    let both = "`stead volume adopt old-data-db-0` and `stead volume adopt old-wal-db-1` bring back";
+    assert!(advice(world).starts_with(both), "{}", advice(world));
+    release(world, "wal-db-0", 250);
+    assert!(
+        advice(world).starts_with("`stead restore") && advice(world).contains("not all claims have one of that time")
+    );
 }

@@ -6,10 +6,9 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use jiff::SignedDuration;
 use stead_api::Key;
 use stead_client::Client;
-use stead_control::facts::volume::{adopting_claim, retained_since};
+use stead_control::facts::volume::{adopting_claim, is_one_accident, retained_since};
 use stead_control::names::VOLUME;
 use stead_json::{Value, json};
 use stead_kinds::statefulset::EMPTIED;
@@ -18,9 +17,6 @@ use stead_planner::claims::name_of;
 use super::adopt::{bound_claim, named_claim};
 use super::replace_claim::pods_of;
 use crate::complain;
-
-/// The claims that wait for the end of one pod go within moments of each other.
-const RELEASE_SPREAD: SignedDuration = SignedDuration::from_secs(5);
 
 /// The other claims of the pods that use this one.
 pub fn of(client: Client, claim: &Key) -> Result<BTreeSet<Key>> {
@@ -68,12 +64,12 @@ pub fn released_with<'a>(chosen: &Value, claim: &Key, volumes: &'a [Value]) -> O
         }
         if let Some(own) = retained_since(volume)
             && let Some(other) = retained_since(chosen)
+            && is_one_accident(own, other)
         {
             candidates.push((own.duration_since(other).abs(), volume));
         }
     }
-    let (distance, closest) = candidates.into_iter().min_by_key(|(distance, _)| *distance)?;
-    (distance <= RELEASE_SPREAD).then_some(closest)
+    candidates.into_iter().min_by_key(|(distance, _)| *distance).map(|(_, closest)| closest)
 }
 
 #[cfg(test)]
