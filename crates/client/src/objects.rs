@@ -88,6 +88,11 @@ impl Client<'_> {
         unless("NotFound", self.delete(&path_of(key, "v1"))).map(drop)
     }
 
+    /// Fails if the server would refuse to delete the object.
+    pub fn check_deletion(self, key: &Key) -> Result<()> {
+        unless("NotFound", self.delete(&format!("{}?dryRun=All", path_of(key, "v1")))).map(drop)
+    }
+
     fn post_object(self, kind: &str, object: &Value, query: &str) -> anyhow::Result<Option<Value>> {
         let path = collection(kind, version_of(object)?, object["metadata"]["namespace"].as_str().unwrap_or_default());
         Ok(unless("AlreadyExists", self.create(&format!("{path}?{query}"), object))?)

@@ -97,6 +97,7 @@ pub static ALL: &[Controller] = &[
     volume::follow::CONTROLLER,
     volume::moves::CONTROLLER,
     volume::identity::CONTROLLER,
+    volume::adoption::CONTROLLER,
     volume::last_use::CONTROLLER,
     volume::rebalance::CONTROLLER,
     volume::replicated::CONTROLLER,

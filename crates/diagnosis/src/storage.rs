@@ -9,6 +9,7 @@ use stead_json::Value;
 use stead_kinds::persistentvolume::identity::{NOTICE, Record, State};
 use stead_kinds::persistentvolume::is_reserved_for;
 use stead_kinds::persistentvolume::replicas::{DETAILS, STATE, is_replicated};
+use stead_kinds::persistentvolume::reservation::RESERVATION;
 use stead_kinds::persistentvolume::{directory, disks};
 use stead_kinds::stead::condition::HEALTHY;
 use stead_kinds::stead::repository::BackupRepository;
@@ -326,15 +327,22 @@ pub fn restore(_: &Cluster, _: &Object, value: &Value) -> Option<Advice> {
 
 pub fn volume(cluster: &Cluster, volume: &Object, value: &Value) -> Option<Advice> {
     if let Some(key) = adopting_claim(value)
-        && cluster.snapshot.get(&key).and_then(|claim| volume_name(claim)).is_some_and(|own| own != *volume.key.name)
+        && let Some(occupant) = cluster.snapshot.get(&key)
+        && volume_name(occupant).is_some_and(|own| own != *volume.key.name)
     {
         let name = &volume.key.name;
         let claim = format!("{}/{}", key.namespace, key.name);
-        return advice!(
-            "is reserved for claim {claim} by an adoption that has not finished",
-            "unless that still runs, repeat it before you delete any pod: `stead volume adopt {name}`; or give it up \
-             with `kubectl delete pv {name}`, which keeps its directory"
-        );
+        let next = if occupant.meta.is_deleting() {
+            format!("the claim gets it when its pods have stopped; `stead volume adopt {name}` stops them and waits")
+        } else if volume.meta.annotation(RESERVATION).is_some() {
+            "Stead gives that up within a minute; `kubectl get events -A` shows what was refused".to_owned()
+        } else {
+            format!(
+                "finish it before you delete any pod: `stead volume adopt {name}`; or give it up with `kubectl delete \
+                 pv {name}`, which keeps its directory"
+            )
+        };
+        return advice!("is reserved for claim {claim} by an adoption that has not finished", "{next}");
     }
     let status = &value["status"];
     if status["phase"] == "Failed" { failed(status["message"].as_str()?) } else { None }

@@ -2,6 +2,7 @@
 
 mod adopt;
 mod adoption_note;
+mod adoption_order;
 mod companions;
 pub(crate) mod copies;
 pub(crate) mod dismiss;

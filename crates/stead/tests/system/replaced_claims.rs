@@ -211,13 +211,13 @@ fn neither_a_second_accident_nor_an_interrupted_adoption_leads_to_an_empty_volum
     let advised = || full.iter().any(|volume| advice(cluster, "stead volume adopt").ends_with(volume));
     assert!(advised());
 
-    // An adoption leaves this when it is killed before it has deleted the claims.
+    // An adoption of an earlier release has left this if it was killed before it had deleted the claims.
     let reserve = r#"-p '{"spec": {"claimRef": {"uid": null, "resourceVersion": null}}}'"#;
     cluster.kubectl(&format!("patch pv {} {reserve}", full.join(" "))).ok();
     assert!(advised() && cluster.stead("status").out.contains("by an adoption that has not finished"));
     let refusal = cluster.stead(&format!("volume adopt {} --yes", empty[0])).fails();
-    assert!(refusal.contains("started empty") && refusal.contains("an interrupted adoption has reserved"), "{refusal}");
-    assert!(cluster.stead("restore sts/db --yes").fails().contains("an interrupted adoption has reserved"));
+    assert!(refusal.contains("started empty") && refusal.contains("an adoption has reserved"), "{refusal}");
+    assert!(cluster.stead("restore sts/db --yes").fails().contains("an adoption has reserved"));
 
     cluster.stead(&format!("volume adopt {} --yes", full[1])).ok();
     cluster.eventually("[ $(wc -l < log/starts) = 4 ]");
@@ -242,8 +242,41 @@ fn the_claims_of_a_pod_that_were_deleted_together_come_back_together() {
     assert_eq!(cluster.sh("cat log/starts").ok().trim(), "/\n/\nold / old");
 }
 
+fn kill_adoption(cluster: &Cluster, volume: &str, condition: &str) {
+    let adopt = format!("stead volume adopt {volume} --yes --data-dir data");
+    cluster.sh(&format!("{adopt} & until {condition}; do sleep 0.05; done; kill -9 $!")).ok();
+}
+
 #[test]
-fn an_adoption_that_is_killed_before_it_deletes_the_claim_does_not_wait_for_the_next_accident() {
+fn the_server_finishes_an_adoption_whose_command_is_killed() {
+    let cluster = &with_two_claims("adoption-killed");
+    let full = cluster.value("pvc data-db-0 wal-db-0", "{..volumeName}");
+    cluster.kubectl(&format!("patch pv {full} -p '{RETAIN}'")).ok();
+    cluster.sh("kubectl delete pvc data-db-0 wal-db-0 --wait=false && kubectl delete pod db-0").ok();
+    cluster.eventually("[ $(wc -l < log/starts) = 2 ]");
+    cluster.kubectl("label pvc wal-db-0 release=shop").ok();
+    let hold = |list: &str| format!(r#"patch pod db-0 --type merge -p '{{"metadata": {{"finalizers": {list}}}}}'"#);
+    cluster.kubectl(&hold(r#"["example.com/hold"]"#)).ok();
+    cluster.kubectl(r#"patch pvc wal-db-0 -p '{"metadata": {"finalizers": ["example.com/hold"]}}'"#).ok();
+
+    kill_adoption(cluster, full.split(' ').next().unwrap(), "kubectl get pv -o yaml | grep -q local/reservation:");
+    assert!(!cluster.value("pvc wal-db-0", "{.metadata.deletionTimestamp}").is_empty());
+    let status = cluster.stead("status").out;
+    assert!(status.contains("gets it when its pods have stopped") && !status.contains("delete pv"), "{status}");
+    cluster.kubectl(r#"patch pvc wal-db-0 --type merge -p '{"metadata": {"finalizers": null}}'"#).ok();
+    // The set creates no claim while its old pod exists.
+    cluster
+        .eventually(&format!("[ \"$(kubectl get pvc data-db-0 wal-db-0 -o jsonpath={{..volumeName}})\" = '{full}' ]"));
+    assert_eq!(cluster.value("pvc wal-db-0", "{.metadata.labels.release}"), "shop");
+    cluster.kubectl(&hold("null")).ok();
+    cluster.eventually("[ $(wc -l < log/starts) = 3 ]");
+    assert_eq!(cluster.sh("cat log/starts").ok().trim(), "/\n/\nold / old");
+    assert_eq!(cluster.stead("volume list").ok().matches("retained (started empty)").count(), 2);
+    cluster.eventually("stead status --check --data-dir data");
+}
+
+#[test]
+fn an_adoption_that_may_not_delete_the_claim_does_not_wait_for_the_next_accident() {
     let cluster = &with_two_claims("adoption-given-up");
     let full = cluster.value("pvc data-db-0", "{.spec.volumeName}");
     let lose_claim = |starts: u32| {
@@ -256,25 +289,32 @@ fn an_adoption_that_is_killed_before_it_deletes_the_claim_does_not_wait_for_the_
     let state = || cluster.value(&format!("pv {full}"), "{.spec.claimRef.uid} {.status}");
     let retained = state();
 
-    // The policy stops the command at the step where a kill leaves the reservation behind.
     let rules = json!([{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["DELETE"],
         "resources": ["persistentvolumeclaims"]}]);
-    let policy = json!({"matchConstraints": {"resourceRules": rules}, "validations": [{"expression": "false"}]});
-    for (kind, spec) in [("", policy), ("Binding", json!({"policyName": "stop", "validationActions": ["Deny"]}))] {
+    let apply = |kind: &str, spec: serde_json::Value| {
         let object = json!({"apiVersion": "admissionregistration.k8s.io/v1", "metadata": {"name": "stop"},
-            "kind": format!("ValidatingAdmissionPolicy{kind}"), "spec": spec});
+            "kind": kind, "spec": spec});
         cluster.apply(&object.to_string());
-    }
+    };
+    let allow = |expression: &str| {
+        let spec = json!({"matchConstraints": {"resourceRules": rules}, "validations": [{"expression": expression}]});
+        apply("ValidatingAdmissionPolicy", spec);
+    };
+    allow("false");
+    apply("ValidatingAdmissionPolicyBinding", json!({"policyName": "stop", "validationActions": ["Deny"]}));
     cluster.eventually("! kubectl delete pvc data-db-0 --dry-run=server");
-    cluster.stead(&format!("volume adopt {full} --yes")).fails();
-    cluster.kubectl("delete validatingadmissionpolicybinding stop").ok();
-    assert!(cluster.stead("status").out.contains("by an adoption that has not finished"));
+    assert!(cluster.stead(&format!("volume adopt {full} --yes")).fails().contains("may not be deleted"));
+    assert_eq!(state(), retained);
 
-    let text = cluster.value(&format!("pv {full}"), "{.metadata.annotations.stead\\.local/reservation}");
-    let mut reservation: serde_json::Value = serde_json::from_str(&text).unwrap();
-    reservation["until"] = json!("2020-01-01T00:00:00Z");
-    cluster.kubectl(&format!("annotate --overwrite pv {full} 'stead.local/reservation={reservation}'")).ok();
+    // The command cannot foresee a refusal that spares its own user.
+    allow("!('system:serviceaccounts' in request.userInfo.groups)");
+    cluster.eventually("kubectl delete pvc data-db-0 --dry-run=server");
+    kill_adoption(cluster, &full, "stead status --data-dir data | grep -q 'gives that up within a minute'");
+    let age = r#".metadata.annotations[] |= sub("\"until\":\"[0-9]{4}"; "\"until\":\"2020")"#;
+    cluster.eventually(&format!("kubectl get pv {full} -o json | jq '{age}' | kubectl replace -f -"));
     cluster.eventually("kubectl get events | grep AdoptionGivenUp");
+    cluster.eventually("! kubectl get pv -o yaml | grep stead.local/adoption-order:");
+    cluster.kubectl("delete validatingadmissionpolicybinding stop").ok();
     assert_eq!(state(), retained);
 
     cluster.kubectl("annotate pvc data-db-0 stead.local/may-start-empty=true").ok();

@@ -12,6 +12,7 @@
 //! and removes the volume's finalizer of that name when it has deleted the directory.
 //! Upstream: pkg/controller/volume/{persistentvolume,pvcprotection,pvprotection}; rows V-03 … V-16.
 
+pub mod adoption;
 pub mod attach;
 pub mod attributes_class;
 mod claim;
@@ -75,10 +76,9 @@ pub const CONTROLLER: Controller = Controller {
 fn woken_by_claim(view: &View, event: &Event) -> Vec<Key> {
     let mut keys = vec![event.key().clone()];
     keys.extend(cloned_from(&event.object));
-    if let Some(volume) = crate::facts::volume::volume_name(&event.object) {
-        keys.push(Key::new(VOLUME, "", &volume));
-    } else if event.deleted {
-        // A volume may be reserved for the claim.
+    keys.extend(crate::facts::volume::volume_name(&event.object).map(|volume| Key::new(VOLUME, "", &volume)));
+    if event.deleted {
+        // A volume may be reserved for the claim, or for its successor.
         keys.extend(view.index.scheduling.storage.volumes_for(event.key()).cloned());
     }
     keys

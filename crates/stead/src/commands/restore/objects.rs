@@ -21,7 +21,7 @@ use stead_kinds::machine::{JOINED, LAST_ROLL_CALL, ROLL_CALL};
 use stead_kinds::persistentvolume::identity::{self, Identity, Record, State};
 use stead_kinds::persistentvolume::moves::SEALED;
 use stead_kinds::persistentvolume::replicas::{PeerState, RECORD, REPLICATED, Replicas};
-use stead_kinds::persistentvolume::{COPY_FROM, SHARED_FROM, directory};
+use stead_kinds::persistentvolume::{COPY_FROM, SHARED_FROM, directory, reservation};
 use stead_planner::claims::name_of;
 use stead_planner::history::{Histories, History, RESTORED, Restore};
 use stead_planner::selection::Objects;
@@ -283,7 +283,7 @@ fn adapt_volume(volume: &mut Value, place: Option<&PathBuf>, heir: Option<&str>,
         source["path"] = json!(place);
     }
     let Some(annotations) = volume["metadata"].get_mut("annotations") else { return };
-    for name in [SEALED, identity::ADOPT, identity::NOTICE, RESTORED] {
+    for name in [SEALED, identity::ADOPT, identity::NOTICE, RESTORED, reservation::ORDER] {
         put(annotations, name, None);
     }
     if place.is_some() {

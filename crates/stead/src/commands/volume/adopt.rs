@@ -9,25 +9,22 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use jiff::Timestamp;
 use stead_api::Key;
 use stead_backup_format::inventory::snapshot_of;
 use stead_cli::flags::Adopt;
 use stead_client::Client;
-use stead_control::facts::volume::adopting_claim;
 use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, STORAGE_CLASS, VOLUME, VOLUMES_DIRECTORY};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::{self, DIRECTORY_MADE, RESTORE_COMMAND};
 use stead_kinds::persistentvolume::identity::{ADOPT, DISMISSED};
 use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
-use stead_kinds::persistentvolume::reservation::Reservation;
 use stead_kinds::persistentvolume::{SHARED_FROM, disks};
 use stead_node::node_of_directory;
 use stead_planner::claims::{KINDS, claims_in, name_of};
-use stead_planner::history::History;
 
 use super::adoption_note::{attach, deliver, inherited_history, note_of_choice};
+use super::adoption_order::{self, Wanted};
 use super::companions;
 use super::copies::{self, Data, Kind};
 use super::dismiss;
@@ -103,7 +100,10 @@ fn warn_of_other_claims(client: Client, claim: &Key) -> Result<()> {
 /// Two choices at once could leave the claims of one pod on different nodes, or dismiss the copy in use.
 pub(super) fn take_turn(client: Client) -> Result<File> {
     let turn = File::create(client.data_dir.join(stead_client::RUN).join("adopt.lock"))?;
-    turn.lock()?;
+    if turn.try_lock().is_err() {
+        complain!("stead: waiting for the end of another `stead volume adopt` or `dismiss` on this machine");
+        turn.lock()?;
+    }
     Ok(turn)
 }
 
@@ -243,17 +243,22 @@ fn adopt_orphan(client: Client, asked: &Adopt, data: &Data) -> Result<Key> {
     annotations[DIRECTORY_MADE] = json!("true");
     annotations[FOLLOW_POD] = json!("true");
     annotations[ADOPT] = json!(data.node);
-    client.check_object(CLAIM, &claim_for(&claim, &volume), MANAGER)?;
-    let occupant = Occupant::confirm(client, &claim, &volume, asked.yes)?;
-    if let Some(occupant) = &occupant {
-        occupant.fit(&mut volume["spec"]);
-        let history = inherited_history(client, &claim, data, &volume)?;
-        attach(&mut volume, &history);
-        Reservation::new(&volume, Timestamp::now()).attach(&mut volume);
+    let mut wanted = Wanted::new(claim.clone(), volume);
+    confirm(client, &mut wanted, asked.yes)?;
+    if let Some(occupant) = &wanted.occupant {
+        occupant.fit(&mut wanted.volume["spec"]);
+        let history = inherited_history(client, &claim, data, &wanted.volume)?;
+        attach(&mut wanted.volume, &history);
     }
-    ensure!(client.create_object(VOLUME, &volume, MANAGER)?, "somebody else has adopted it meanwhile");
-    create_claims(client, &[Reserved { claim: claim.clone(), volume, occupant }])?;
+    adoption_order::for_orphan(client, &wanted)?;
     Ok(claim)
+}
+
+/// Fails if the server would refuse the new claim, or if the claim that has its name may not be replaced.
+fn confirm(client: Client, wanted: &mut Wanted, yes: bool) -> Result<()> {
+    client.check_object(CLAIM, &wanted.successor(), MANAGER)?;
+    wanted.occupant = Occupant::confirm(client, &wanted.claim, &wanted.volume, yes)?;
+    Ok(())
 }
 
 /// A claim needs a class to grow. On a named disk it gets a class of that disk, and elsewhere the default class.
@@ -290,36 +295,19 @@ fn choose_copy<'a>(
         return Ok(vec![(own, data)]);
     }
     let claim = new_claim_key(asked, data)?;
-    let mut wanted = Vec::new();
     earlier_data::warn(client, volume)?;
+    let mut wanted = vec![(Wanted::new(claim.clone(), volume.clone()), data)];
     if asked.claim.is_none() {
-        wanted = retained_along(client, &claim, data, volume, all)?;
+        wanted.extend(retained_along(client, &claim, data, volume, all)?);
     }
-    // It comes last, because its time of release finds the others again after an interruption.
-    wanted.push((Reserved { claim, volume: volume.clone(), occupant: None }, data));
-    for (Reserved { claim, volume, occupant }, _) in &mut wanted {
-        client.check_object(CLAIM, &claim_for(claim, volume), MANAGER)?;
-        *occupant = Occupant::confirm(client, claim, volume, asked.yes)?;
+    for (one, _) in &mut wanted {
+        confirm(client, one, asked.yes)?;
     }
-    // Finding a history takes a while, which must not lie between two reservations.
-    let mut patches = Vec::new();
-    for (one, data) in &wanted {
-        patches.push(reservation(client, one, data, all)?);
+    for (one, data) in &mut wanted {
+        one.patch = reservation(client, one, data, all)?;
     }
-    let mut reserved = Vec::new();
-    let mut chosen = Vec::new();
-    for ((mut one, data), mut patch) in wanted.into_iter().zip(patches) {
-        let key = Key::new(VOLUME, "", &data.directory);
-        if one.occupant.is_some() {
-            Reservation::new(&one.volume, Timestamp::now()).attach(&mut patch);
-        }
-        client.patch_object(&key, &patch)?;
-        one.volume = client.object(&key)?.context("the volume was deleted meanwhile")?;
-        chosen.insert(0, (one.claim.clone(), data));
-        reserved.push(one);
-    }
-    create_claims(client, &reserved)?;
-    Ok(chosen)
+    adoption_order::for_volumes(client, &Vec::from_iter(wanted.iter().map(|(one, _)| one)))?;
+    Ok(wanted.into_iter().map(|(one, data)| (one.claim, data)).collect())
 }
 
 fn is_plain(volume: &Value, data: &Data) -> bool {
@@ -329,13 +317,6 @@ fn is_plain(volume: &Value, data: &Data) -> bool {
         && annotations[REPLICATED].is_null()
 }
 
-/// A volume with the claim that it is meant for.
-struct Reserved {
-    claim: Key,
-    volume: Value,
-    occupant: Option<Occupant>,
-}
-
 /// The volumes that the other claims of the pod have lost together with the chosen one.
 fn retained_along<'a>(
     client: Client,
@@ -343,7 +324,7 @@ fn retained_along<'a>(
     chosen: &Data,
     chosen_volume: &Value,
     all: &'a [Data],
-) -> Result<Vec<(Reserved, &'a Data)>> {
+) -> Result<Vec<(Wanted, &'a Data)>> {
     let volumes = client.objects(VOLUME, "")?;
     let mut found = Vec::new();
     for other in companions::of(client, claim)? {
@@ -354,18 +335,16 @@ fn retained_along<'a>(
             _ => data.kind == Kind::Retained,
         });
         if let Some(data) = usable.min_by_key(|data| data.node != chosen.node).filter(|data| is_plain(volume, data)) {
-            found.push((Reserved { claim: other, volume: volume.clone(), occupant: None }, data));
+            found.push((Wanted::new(other, volume.clone()), data));
         }
     }
     Ok(found)
 }
 
 /// The patch that reserves the volume for its claim.
-fn reservation(client: Client, wanted: &Reserved, data: &Data, all: &[Data]) -> Result<Value> {
-    let Reserved { claim, volume, occupant } = wanted;
+fn reservation(client: Client, wanted: &Wanted, data: &Data, all: &[Data]) -> Result<Value> {
+    let Wanted { claim, volume, occupant, .. } = wanted;
     let mut patch = choice(volume, data, all);
-    // Another claim may be bound at this moment.
-    patch["metadata"]["resourceVersion"] = volume["metadata"]["resourceVersion"].clone();
     patch["spec"] = json!({"claimRef": reference_to(claim), "persistentVolumeReclaimPolicy": "Retain"});
     patch["spec"]["claimRef"]["uid"] = Value::Null;
     patch["spec"]["claimRef"]["resourceVersion"] = Value::Null;
@@ -386,60 +365,6 @@ fn new_claim_key(asked: &Adopt, data: &Data) -> Result<Key> {
     Ok(claim_key(text))
 }
 
-/// All claims are deleted before any pod, so that the pods start on all of the adopted volumes or on none.
-fn create_claims(client: Client, all: &[Reserved]) -> Result<()> {
-    let mut successors = Vec::new();
-    for Reserved { claim, volume, occupant } in all {
-        let mut successor = claim_for(claim, volume);
-        if let Some(occupant) = occupant {
-            ensure_reserved(client, claim, volume)?;
-            occupant.make_way_for(client, &mut successor)?;
-        }
-        successors.push(successor);
-    }
-    for (Reserved { claim, volume, occupant }, successor) in all.iter().zip(successors) {
-        if let Some(occupant) = occupant {
-            ensure_reserved(client, claim, volume)?;
-            occupant.end_pods(client)?;
-        }
-        client
-            .create_object(CLAIM, &successor, MANAGER)
-            .context("the volume is reserved, but its claim was refused")?;
-        deliver(client, claim, History::of(volume))?;
-    }
-    Ok(())
-}
-
-/// The controller ends the reservation of a command that stalls, and somebody may delete the volume.
-fn ensure_reserved(client: Client, claim: &Key, volume: &Value) -> Result<()> {
-    let name = volume["metadata"]["name"].as_str().unwrap_or_default();
-    let now = client.object(&Key::new(VOLUME, "", name))?.unwrap_or_default();
-    let uid = &now["spec"]["claimRef"]["uid"];
-    let is_taken = uid.is_string() && client.object(claim)?.is_some_and(|claim| claim["metadata"]["uid"] == *uid);
-    ensure!(
-        is_taken || adopting_claim(&now).as_ref() == Some(claim),
-        "volume {name} is no longer reserved for claim {}; run this again",
-        name_of(claim)
-    );
-    Ok(())
-}
-
 fn reference_to(claim: &Key) -> Value {
     json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": &*claim.namespace, "name": &*claim.name})
-}
-
-fn claim_for(key: &Key, volume: &Value) -> Value {
-    let spec = &volume["spec"];
-    json!({
-        "apiVersion": "v1",
-        "kind": "PersistentVolumeClaim",
-        "metadata": {"namespace": &*key.namespace, "name": &*key.name},
-        "spec": {
-            "accessModes": spec["accessModes"],
-            "resources": {"requests": spec["capacity"]},
-            "storageClassName": spec["storageClassName"].as_str().unwrap_or_default(),
-            "volumeMode": spec["volumeMode"],
-            "volumeName": volume["metadata"]["name"],
-        },
-    })
 }

@@ -1,11 +1,6 @@
-//! Frees the name of a claim for an adopted volume. No workload is scaled, because that can delete other claims.
-//!
-//! Guarantees: the claim's volume is retained before the claim is deleted. By then the adopted volume is reserved for
-//! the name, so a claim that a StatefulSet makes anew gets it, also if the command is interrupted.
+//! Asks before an adoption replaces a claim, and says what its successor inherits.
 
-use std::time::{Duration, Instant};
-
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use stead_api::{Key, Quantity};
 use stead_client::Client;
 use stead_control::facts::list;
@@ -13,16 +8,11 @@ use stead_control::facts::volume::adopting_claim;
 use stead_control::names::{CLAIM, POD, VOLUME};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::DIRECTORY_ERROR;
-use stead_transfer::saved::node_of;
+use stead_kinds::persistentvolume::reservation::Reservation;
+use stead_transfer::saved::volume_key;
 
-use super::adopt::{POLL_EVERY, bound_claim};
-use super::companions;
-use super::dismiss::is_undecided;
 use crate::complain;
 use crate::terminal::confirm::Consent;
-
-/// A database may take long to shut down.
-const STOP_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub struct User {
     pub key: Key,
@@ -55,12 +45,15 @@ pub fn refuse_unfinished_adoption(client: Client, is_changed: impl Fn(&Key) -> b
         let Some(key) = adopting_claim(&volume).filter(&is_changed) else { continue };
         let name = volume["metadata"]["name"].as_str().unwrap_or_default();
         let claim = client.object(&key)?.unwrap_or_default();
-        ensure!(
-            claim["spec"]["volumeName"].as_str().is_none_or(|own| own == name),
-            "an interrupted adoption has reserved volume {name} for claim {}/{}. Finish it with `stead volume adopt \
-             {name}`, or give it up with `kubectl delete pv {name}`, which keeps its directory",
-            key.namespace,
-            key.name
+        if claim["spec"]["volumeName"].as_str().is_none_or(|own| own == name) {
+            continue;
+        }
+        let what = format!("an adoption has reserved volume {name} for claim {}/{}", key.namespace, key.name);
+        let is_under_way = Reservation::of(&volume).is_some() || claim["metadata"]["deletionTimestamp"].is_string();
+        ensure!(!is_under_way, "{what}, and has not finished; `stead status` shows what it waits for");
+        bail!(
+            "{what}. Finish it with `stead volume adopt {name}`, or give it up with `kubectl delete pv {name}`, which \
+             keeps its directory"
         );
     }
     Ok(())
@@ -68,7 +61,6 @@ pub fn refuse_unfinished_adoption(client: Client, is_changed: impl Fn(&Key) -> b
 
 /// A claim that has the wanted name, and another volume or none.
 pub struct Occupant {
-    key: Key,
     claim: Value,
     /// The larger of the claim's request and the size of the adopted volume.
     size: Value,
@@ -92,13 +84,14 @@ impl Occupant {
         for pod in pods_of(client, key)? {
             ensure!(pod.has_controller, "{exists}, and nothing would replace its pod {}; {other}", pod.key.name);
         }
+        client.check_deletion(key).with_context(|| format!("{exists}, and may not be deleted; {other}"))?;
         let effect = "restarts its pods on this data, and keeps its present volume";
         let is_agreed = Consent::of(yes).ask(&format!("The {exists}. This {effect}. Go on?"))?;
         ensure!(is_agreed, "{exists}; {other}, or add --yes, which {effect}");
         let bytes = |size: &&Value| Quantity::from_value(size).map_or(0, |size| size.value());
         let requested = &spec["resources"]["requests"]["storage"];
         let size = std::cmp::max_by_key(requested, &volume["spec"]["capacity"]["storage"], bytes).clone();
-        Ok(Some(Occupant { key: key.clone(), claim, size }))
+        Ok(Some(Occupant { claim, size }))
     }
 
     /// Makes the spec of the adopted volume satisfy a claim like this one.
@@ -109,9 +102,12 @@ impl Occupant {
         }
     }
 
-    /// Deletes the claim, unless it has got the successor's volume meanwhile. The successor gets what Helm and
-    /// operators know the claim by.
-    pub fn make_way_for(&self, client: Client, successor: &mut Value) -> Result<()> {
+    pub fn uid(&self) -> String {
+        self.claim["metadata"]["uid"].as_str().unwrap_or_default().to_owned()
+    }
+
+    /// Gives the successor what Helm and operators know the claim by.
+    pub fn bequeath_to(&self, successor: &mut Value) {
         let meta = &self.claim["metadata"];
         for field in ["labels", "ownerReferences"] {
             successor["metadata"][field] = meta[field].clone();
@@ -121,51 +117,13 @@ impl Occupant {
                 successor["metadata"]["annotations"][&**name] = value.clone();
             }
         }
-        let mut unusable = Vec::new();
-        // The claim may have got a volume while the question was open.
-        for volume in client.objects(VOLUME, "")? {
-            let name = volume["metadata"]["name"].as_str().unwrap_or_default();
-            if bound_claim(&volume).as_ref() != Some(&self.key) {
-                continue;
-            }
-            if successor["spec"]["volumeName"] == name {
-                return Ok(());
-            }
-            companions::retain(client, name)?;
-            let node = node_of(&volume).unwrap_or_default();
-            let is_missing = volume["metadata"]["annotations"][DIRECTORY_ERROR].is_string();
-            if !is_missing {
-                complain!("the present volume is kept; `stead volume adopt {name}` changes back to it");
-            }
-            if is_missing || is_undecided(client, node, name)? {
-                unusable.push(Key::new(VOLUME, "", name));
-            }
-        }
-        client.delete_object(&self.key)?;
-        // They would fail each backup of the cluster. They go with the claim, and their data stays as an orphan.
-        for volume in &unusable {
-            client.delete_object(volume)?;
-        }
-        Ok(())
     }
 
-    /// Deletes the pods that hold up the deletion of the claim, and waits until it is gone.
-    pub fn end_pods(&self, client: Client) -> Result<()> {
-        let is_leaving = |claim: Value| {
-            let meta = &claim["metadata"];
-            meta["uid"] == self.claim["metadata"]["uid"] && meta["deletionTimestamp"].is_string()
-        };
-        if !client.object(&self.key)?.is_some_and(is_leaving) {
-            return Ok(());
-        }
-        companions::retain_deleted(client, &self.key)?;
-        for pod in pods_of(client, &self.key)?.iter().filter(|pod| pod.has_controller) {
-            client.delete_object(&pod.key)?;
-        }
-        let begin = Instant::now();
-        while client.object(&self.key)?.is_some_and(is_leaving) {
-            ensure!(begin.elapsed() < STOP_TIMEOUT, "the pods of the claim have not stopped; run this again");
-            std::thread::sleep(POLL_EVERY);
+    pub fn tell_of_volume(&self, client: Client) -> Result<()> {
+        let Some(name) = self.claim["spec"]["volumeName"].as_str() else { return Ok(()) };
+        let volume = client.object(&volume_key(&self.claim))?;
+        if volume.is_some_and(|volume| volume["metadata"]["annotations"][DIRECTORY_ERROR].is_null()) {
+            complain!("the present volume is kept; `stead volume adopt {name}` changes back to it");
         }
         Ok(())
     }

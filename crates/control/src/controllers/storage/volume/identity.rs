@@ -181,7 +181,7 @@ fn rivals<'a>(view: &View<'a>, volume: &Object) -> Vec<Rival<'a>> {
 }
 
 /// The volume's node, if that waits for a choice about its copy.
-fn undecided_node<'a>(view: &View<'a>, volume: &Object) -> Option<&'a str> {
+pub(super) fn undecided_node<'a>(view: &View<'a>, volume: &Object) -> Option<&'a str> {
     let home = &*directory::node_of(view, volume)?.key.name;
     report_of(view, home)?.undecided.contains(&*volume.key.name).then_some(home)
 }

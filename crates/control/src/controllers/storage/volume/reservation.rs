@@ -1,7 +1,7 @@
-//! Ends the [`Reservation`] of an adoption that was interrupted before it had deleted the claim.
+//! Creates the claim for the [`Reservation`] of an adoption, or ends that if the claim's predecessor has gone on.
 //!
-//! Guarantees: the volume is then retained as before, with its time of release. A `claimRef` that a user has written
-//! stays, as in Kubernetes.
+//! Guarantees: its end leaves the volume retained as before, with its time of release. A `claimRef` that a user has
+//! written stays, as in Kubernetes.
 
 use stead_api::Object;
 use stead_json::{Value, json};
@@ -10,11 +10,11 @@ use stead_kinds::persistentvolume::reservation::{RESERVATION, Reservation};
 use stead_planner::history::RESTORED;
 
 use crate::facts;
-use crate::facts::names::VOLUME;
+use crate::facts::names::{CLAIM, VOLUME};
 use crate::facts::volume::{adopting_claim, volume_name};
 use crate::plan::{Note, Plan, View};
 
-/// An overdue reservation waits for the end of its claim, which does not wake this volume.
+/// A new claim of that name may get another volume, which does not wake this one.
 const POLL_SECONDS: i64 = 10;
 
 /// Returns whether the volume needs nothing else for now.
@@ -33,11 +33,15 @@ pub fn keep_or_end(view: &View, volume: &Object, plan: &mut Plan) -> bool {
     if view.now >= reservation.until && occupant.is_some_and(|claim| !claim.meta.is_deleting()) {
         plan.update(VOLUME, ended(value, reservation));
         let name = &volume.key.name;
-        let text = format!("The adoption of volume {name} was interrupted, and this claim keeps its own volume");
+        let text = format!("The adoption of volume {name} has not succeeded, and this claim keeps its own volume");
         plan.note(Note::warning(&key, "AdoptionGivenUp", text));
         return true;
     }
     plan.wake(reservation.until.max(facts::after(view.now, POLL_SECONDS)));
+    if view.at(&key).is_none() {
+        plan.create(CLAIM, reservation.successor);
+        return true;
+    }
     // Another phase would overwrite the time of its release, which tells how old its data is.
     occupant.is_some() && value["status"]["phase"] == "Released"
 }
@@ -70,7 +74,9 @@ mod tests {
             "spec": {"claimRef": {"namespace": "default", "name": "data", "uid": "deleted"},
                 "persistentVolumeReclaimPolicy": "Retain"},
             "status": {"phase": "Released"}});
-        Reservation::new(&volume, Timestamp::from_second(NOW - reserved_ago).unwrap()).attach(&mut volume);
+        let successor = json!({"kind": "PersistentVolumeClaim", "metadata": {"namespace": "default", "name": "data"}});
+        Reservation::new(&volume, successor, Timestamp::from_second(NOW + 60 - reserved_ago).unwrap())
+            .attach(&mut volume);
         volume["spec"]["claimRef"]["uid"] = uid;
         let world = World::of(&format!("pv old finalizer=kubernetes.io/pv-protection {volume}\n{claim}"));
         show(&world, &(CONTROLLER.reconcile)(&world.view(), &Key::new(VOLUME, "", "old")))
@@ -85,7 +91,7 @@ mod tests {
         .assert_eq(&plan(&claim, 5, Value::Null));
         expect![[r#"
             update PersistentVolume old {"metadata":{"annotations":{"stead.local/restored-data":null,"stead.local/reservation":null}},"spec":{"claimRef":{"uid":"deleted"}}}
-            event persistentvolumeclaims/default/data Warning AdoptionGivenUp: The adoption of volume old was interrupted, and this claim keeps its own volume
+            event persistentvolumeclaims/default/data Warning AdoptionGivenUp: The adoption of volume old has not succeeded, and this claim keeps its own volume
         "#]].assert_eq(&plan(&claim, 60, Value::Null));
     }
 
@@ -96,7 +102,7 @@ mod tests {
         "#]]
         .assert_eq(&plan(&format!("pvc data deleting {OCCUPANT}"), 600, Value::Null));
         expect![[r#"
-            status PersistentVolume old {"phase":"Available"}
+            create PersistentVolumeClaim data
             wake in 10 s
         "#]]
         .assert_eq(&plan("", 600, Value::Null));
