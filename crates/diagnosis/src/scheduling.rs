@@ -72,6 +72,12 @@ pub fn unscheduled(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Adv
                 return advice!("waits for its volume: claim {name} {what}", "{next}");
             }
             None if !cluster.is_new(value) => {
+                if let Some(volume) = storage::last_retained_volume(cluster, namespace, &name) {
+                    return advice!(
+                        "waits for its volume: claim {name} does not exist",
+                        "`stead volume adopt {volume}` creates it with its retained volume; any other claim starts empty"
+                    );
+                }
                 return advice!(
                     "waits for its volume: claim {name} does not exist",
                     "create it in namespace {namespace}, or correct claimName"

@@ -1,10 +1,10 @@
 //! Why a claim has no volume, and what is wrong with snapshots and backups.
 
-use stead_api::Object;
+use stead_api::{Key, Object};
 use stead_control::duties::{self, BACKUP, Duty};
 use stead_control::facts::matching;
-use stead_control::facts::volume::{adopting_claim, class_name, volume_name};
-use stead_control::names::{DIRECTORY_PROVISIONER, HOSTNAME, NODE, REPOSITORY, STORAGE_CLASS, VOLUME};
+use stead_control::facts::volume::{adopting_claim, claim_of, class_name, retained_since, volume_name};
+use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, HOSTNAME, NODE, REPOSITORY, STORAGE_CLASS, VOLUME};
 use stead_json::Value;
 use stead_kinds::persistentvolume::identity::{NOTICE, Record, State};
 use stead_kinds::persistentvolume::is_reserved_for;
@@ -323,6 +323,18 @@ pub fn restore(_: &Cluster, _: &Object, value: &Value) -> Option<Advice> {
         Phase::Pending => advice!("waits: {why}", "correct that, and it goes on by itself"),
         _ => None,
     }
+}
+
+/// The directory volume that a deleted claim has had last.
+pub fn last_retained_volume(cluster: &Cluster, namespace: &str, claim: &str) -> Option<String> {
+    let key = Key::new(CLAIM, namespace, claim);
+    let mut retained = Vec::new();
+    for volume in cluster.snapshot.list(VOLUME, "").filter(|volume| claim_of(volume).as_ref() == Some(&key)) {
+        if volume.meta.annotation("pv.kubernetes.io/provisioned-by") == Some(DIRECTORY_PROVISIONER) {
+            retained.extend(retained_since(&volume.value()).map(|since| (since, volume.key.name.to_string())));
+        }
+    }
+    retained.into_iter().max().map(|(_, name)| name)
 }
 
 pub fn volume(cluster: &Cluster, volume: &Object, value: &Value) -> Option<Advice> {
