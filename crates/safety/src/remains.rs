@@ -28,8 +28,6 @@ pub struct Remains {
     last: Generation,
     /// When the claim with the latest data was made, and what is left from before that.
     earlier: Option<(Timestamp, Generation)>,
-    /// Whether a claim in between has left a volume too, which had started empty.
-    has_emptied_volume: bool,
 }
 
 /// The latest data from before a time.
@@ -37,7 +35,7 @@ pub struct Remains {
 struct Generation {
     /// Later backups may be from between the deletion and the new claim, and have neither.
     last_backup: Option<Saved>,
-    /// The last one of each pod. An adoption brings back the others that the pod has lost with it.
+    /// The last one of each claim, without those that the adoption of another brings along.
     retained: Vec<Retained>,
     is_all_retained: bool,
 }
@@ -99,20 +97,22 @@ impl Remains {
                 is_all_retained: true,
             };
             for pod in pods {
-                let last = volumes.iter().copied().rfind(|one| pod.contains(&one.claim.as_str()));
-                let comes_along = |claim: &&str| {
-                    let mut own = volumes.iter().filter(|one| one.claim == *claim);
-                    last.is_some_and(|last| own.any(|one| volume::is_one_accident(one.since, last.since)))
-                };
-                generation.is_all_retained &= pod.iter().all(comes_along);
-                generation.retained.extend(last.cloned());
+                let mut of_pod: Vec<Retained> = Vec::new();
+                for claim in pod {
+                    match volumes.iter().copied().rfind(|one| one.claim == *claim) {
+                        Some(own) if of_pod.iter().any(|one| volume::is_one_accident(one.since, own.since)) => {}
+                        Some(own) => of_pod.push(own.clone()),
+                        None => generation.is_all_retained = false,
+                    }
+                }
+                generation.retained.extend(of_pod);
             }
             generation
         };
         let last = generation_before(Timestamp::MAX);
         let earlier =
             last.made_at().map(|time| (time, generation_before(time))).filter(|(_, earlier)| !earlier.is_empty());
-        Remains { last, earlier, has_emptied_volume: !emptied.is_empty() }
+        Remains { last, earlier }
     }
 
     pub fn way_back(&self, application: &Target, has_other_replicas: bool) -> String {
@@ -124,10 +124,8 @@ impl Remains {
                 earlier.way_back(application, has_other_replicas)
             );
         }
-        if self.has_emptied_volume {
-            way_back += "; `stead volume list` also shows volumes that started empty, with what was written since";
-        }
-        way_back
+        // Only the nodes know the directories whose PersistentVolume was deleted.
+        way_back + "; `stead volume list` shows all that is left, also orphans and volumes that started empty"
     }
 }
 
@@ -180,7 +178,7 @@ impl Generation {
         if !self.retained.is_empty() {
             let flaw = match self.outdated() {
                 Some(retained) => format!("that data was last used at {}, before the backup", retained.since),
-                None => "not all claims have one of that time".into(),
+                None => "not all claims have one".into(),
             };
             way_back += &format!(" ({}, but {flaw})", self.adoptions());
         }

@@ -29,7 +29,8 @@ fn no_backup_of_an_emptied_claim_reassures_until_its_owner_answers() {
         advice(world),
         "if another replica has the data, let that one lead and fill the new claim, then run `kubectl -n default \
          annotate --overwrite pvc data-db-1 stead.local/may-start-empty=true` and back up; otherwise `stead restore \
-         sts/db -n default --before 1970-01-01T00:01:41Z` takes all replicas back to its last backup"
+         sts/db -n default --before 1970-01-01T00:01:41Z` takes all replicas back to its last backup; `stead volume \
+         list` shows all that is left, also orphans and volumes that started empty"
     );
     assert_eq!(outcomes(world)[2..], [Depends; 3]);
     assert_eq!(set(world).verdicts[3].as_of, None);
@@ -47,7 +48,7 @@ fn no_backup_of_an_emptied_claim_reassures_until_its_owner_answers() {
     assert!(advice(world).contains("otherwise `stead volume adopt old`"));
     let metadata = json!({"annotations": {EMPTIED: at(199)}});
     change(world, VOLUME, "between", json!({"metadata": metadata, "spec": spec, "status": status(200)}));
-    assert!(advice(world).contains("adopt old` brings back a retained volume; `stead volume list` also shows"));
+    assert!(advice(world).contains("otherwise `stead volume adopt old` brings back a retained volume; "));
 
     change(
         world,
@@ -100,7 +101,7 @@ fn a_volume_that_has_replaced_another_is_not_the_only_way_back() {
     };
     retain(world, "second", 200, 400);
     back_up(world, "of-second", 300, None);
-    assert!(advice(world).ends_with("otherwise `stead volume adopt pvc-second` brings back a retained volume"));
+    assert!(advice(world).contains("otherwise `stead volume adopt pvc-second` brings back a retained volume; "));
 
     back_up(world, "of-first", 100, None);
     let both = "at 1970-01-01T00:03:20Z. If that one had your data, `stead volume adopt pvc-second` brings back a \
@@ -122,7 +123,7 @@ fn a_volume_that_has_replaced_another_is_not_the_only_way_back() {
 }
 
 #[test]
-fn volumes_are_advised_only_if_each_pod_gets_all_of_one_accident() {
+fn volumes_are_advised_only_if_no_backup_is_newer_than_one_of_them() {
     let world = &mut world();
     let advice = |world: &World| advice(world, &Sightings::new()).concat();
     let templates = json!([{"metadata": {"name": "data"}}, {"metadata": {"name": "wal"}}]);
@@ -139,10 +140,10 @@ fn volumes_are_advised_only_if_each_pod_gets_all_of_one_accident() {
         release(world, claim, second);
     }
     back_up(world, "whole", 200, None);
-    let both = "`stead volume adopt old-data-db-0` and `stead volume adopt old-wal-db-1` bring back";
+    let both = "`stead volume adopt old-data-db-0` and `stead volume adopt old-data-db-1` bring back";
     assert!(advice(world).starts_with(both), "{}", advice(world));
     release(world, "wal-db-0", 250);
-    assert!(
-        advice(world).starts_with("`stead restore") && advice(world).contains("not all claims have one of that time")
-    );
+    assert!(advice(world).contains("old-data-db-0` and `stead volume adopt old-wal-db-0` and"), "{}", advice(world));
+    release(world, "wal-db-0", 150);
+    assert!(advice(world).starts_with("`stead restore") && advice(world).contains("02:30Z, before the backup"));
 }
