@@ -74,6 +74,16 @@ impl History {
         self
     }
 
+    pub fn has_since(&self, time: Timestamp) -> bool {
+        self.0.last().is_some_and(|restore| restore.at >= time)
+    }
+
+    /// Moves the restore of one time to another, if that is later.
+    pub fn postponed(self, planned: Timestamp, actual: Timestamp) -> History {
+        let postpone = |one: Restore| if one.at == planned { Restore { at: actual.max(planned), ..one } } else { one };
+        History(self.0.into_iter().map(postpone).collect())
+    }
+
     /// Takes back each note that the claim has left the copy which it has open, as after an interrupted recovery or a
     /// return to a retained volume. Places with backups only add notes, so the note is repeated without its token.
     ///

@@ -43,6 +43,8 @@ pub struct Reservation {
     pub earlier_uid: Option<String>,
     /// The claim to create, unless a StatefulSet is quicker.
     pub successor: Value,
+    /// The time of the adoption's entry in the volume's note. The controller moves it to when the claim changes.
+    pub noted_at: Option<Timestamp>,
 }
 
 impl Order {
@@ -61,9 +63,11 @@ impl Reservation {
     }
 
     /// A new one, or the renewal of that which the volume has.
-    pub fn new(volume: &Value, successor: Value, until: Timestamp) -> Reservation {
+    pub fn new(volume: &Value, successor: Value, until: Timestamp, noted_at: Option<Timestamp>) -> Reservation {
+        let renewed = Reservation::of(volume);
         let uid = volume["spec"]["claimRef"]["uid"].as_str().map(str::to_owned);
-        Reservation { until, earlier_uid: uid.or_else(|| Reservation::of(volume)?.earlier_uid), successor }
+        let noted_at = noted_at.or_else(|| renewed.as_ref()?.noted_at);
+        Reservation { until, earlier_uid: uid.or_else(|| renewed?.earlier_uid), successor, noted_at }
     }
 
     pub fn attach(&self, volume: &mut Value) {

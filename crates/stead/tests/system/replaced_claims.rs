@@ -240,6 +240,9 @@ fn the_claims_of_a_pod_that_were_deleted_together_come_back_together() {
     cluster.stead(&adopt).says("claim default/wal-db-0 uses");
     cluster.eventually("[ $(wc -l < log/starts) = 3 ]");
     assert_eq!(cluster.sh("cat log/starts").ok().trim(), "/\n/\nold / old");
+    let alone = cluster.sh("stead volume list --data-dir data | awk '/started empty.*wal-db-0/ {print $(NF-1)}'").ok();
+    let said = cluster.stead(&format!("volume adopt {} --claim wal-db-0 --yes 2>&1", alone.trim())).ok();
+    assert!(said.contains("claim default/data-db-0 of the same pod keeps its data"), "{said}");
 }
 
 fn kill_adoption(cluster: &Cluster, volume: &str, condition: &str) {
@@ -272,7 +275,8 @@ fn the_server_finishes_an_adoption_whose_command_is_killed() {
     cluster.eventually("[ $(wc -l < log/starts) = 3 ]");
     assert_eq!(cluster.sh("cat log/starts").ok().trim(), "/\n/\nold / old");
     assert_eq!(cluster.stead("volume list").ok().matches("retained (started empty)").count(), 2);
-    cluster.eventually("stead status --check --data-dir data");
+    let status = cluster.stead("status").out;
+    assert!(!status.contains("made anew") && !status.contains("is reserved"), "{status}");
 }
 
 #[test]
@@ -342,4 +346,42 @@ fn an_accident_after_a_reinstallation_leads_to_the_data_from_before_that() {
     let restore = advice(cluster, "stead restore");
     cluster.sh(&format!("{restore} --yes --data-dir data")).ok();
     cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/orders");
+}
+
+#[test]
+fn a_backup_during_an_adoption_does_not_pass_for_one_of_the_adopted_data() {
+    let cluster = &protected("backup-in-adoption");
+    let newest = "stead backups sts/db -n shop -o json --data-dir data | jq -r 'last(.. | .name? // empty)'";
+    let of_orders = cluster.sh(newest).ok().trim().to_owned();
+    let full = cluster.value("pvc data-db-0 -n shop", "{.spec.volumeName}");
+    cluster.kubectl(&format!("patch pv {full} -p '{RETAIN}'")).ok();
+    cluster.sh("kubectl -n shop delete pvc data-db-0 --wait=false && kubectl -n shop delete pod db-0").ok();
+    cluster.eventually("kubectl -n shop exec db-0 -- test ! -e /data/orders");
+    let hold = |list: &str| {
+        let patch = format!(r#"{{"metadata": {{"finalizers": {list}}}}}"#);
+        cluster.kubectl(&format!("-n shop patch pvc data-db-0 --type merge -p '{patch}'")).ok();
+    };
+    hold(r#"["example.com/hold"]"#);
+    kill_adoption(cluster, &full, "kubectl get pv -o yaml | grep -q local/reservation:");
+    cluster.stead("backup sts/db -n shop --to disk").ok();
+    hold("null");
+    cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/orders");
+    cluster.stead("restore sts/db -n shop --dry-run").says(&format!("data-db-0, from backup {of_orders}"));
+}
+
+#[test]
+fn a_pod_whose_claim_is_gone_is_led_to_the_retained_volume() {
+    let cluster = &with_two_claims("claim-gone");
+    let mut pod = sets::manifest(cluster, "db", &[])["spec"]["template"].clone();
+    let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    cluster.kubectl(&format!("patch pv {volume} -p '{RETAIN}'")).ok();
+    cluster.sh("kubectl delete sts db && kubectl delete pvc data-db-0").ok();
+    let mount = json!({"name": "data", "persistentVolumeClaim": {"claimName": "data-db-0"}});
+    pod["spec"]["volumes"].as_array_mut().unwrap().push(mount);
+    cluster.apply(
+        &json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "solo"}, "spec": pod["spec"]}).to_string(),
+    );
+    cluster.eventually(&format!("stead why pod/solo --data-dir data | grep 'stead volume adopt {volume}'"));
+    cluster.stead(&format!("volume adopt {volume}")).ok();
+    cluster.eventually("kubectl exec solo -- grep old /data/rows");
 }

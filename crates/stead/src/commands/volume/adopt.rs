@@ -21,7 +21,7 @@ use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
 use stead_kinds::persistentvolume::{SHARED_FROM, disks};
 use stead_node::node_of_directory;
-use stead_planner::claims::{KINDS, claims_in, name_of};
+use stead_planner::claims::{KINDS, claims_in, key_of, name_of};
 
 use super::adoption_note::{attach, deliver, inherited_history, note_of_choice};
 use super::adoption_order::{self, Wanted};
@@ -46,7 +46,7 @@ pub fn run(asked: &Adopt) -> Result<()> {
         let claim = adopt_orphan(client, asked, data)?;
         await_adoption(client, &claim, data)?;
         notes::spread(client, None)?;
-        return warn_of_other_claims(client, &claim);
+        return warn_of_other_claims(client, &claim, &[&claim]);
     };
     let mut chosen = choose_copy(client, asked, data, &volume, &all)?;
     let claim = chosen[0].0.clone();
@@ -71,20 +71,23 @@ pub fn run(asked: &Adopt) -> Result<()> {
     }
     notes::spread(client, None)?;
     if data.is_given_up || !matches!(data.kind, Kind::Claim | Kind::Newer) {
-        warn_of_other_claims(client, &claim)?;
+        warn_of_other_claims(client, &claim, &Vec::from_iter(chosen.iter().map(|(claim, _)| claim)))?;
     }
     Ok(())
 }
 
 /// They may have followed the copy that the claim has left, and a database need not notice that.
-fn warn_of_other_claims(client: Client, claim: &Key) -> Result<()> {
+fn warn_of_other_claims(client: Client, claim: &Key, changed: &[&Key]) -> Result<()> {
     let claims = claims_in(&local::read(client, &claim.namespace, &KINDS)?);
     let Some(own) = claims.get(&name_of(claim)) else { return Ok(()) };
-    for (name, _) in claims.iter().filter(|(_, other)| other.group == own.group && other.is_emptied()) {
-        complain!(
-            "stead: claim {name} of the same pod was made anew, and may not fit this data; `stead volume list` shows \
-             whether its earlier volume is left"
-        );
+    for (name, other) in &claims {
+        if other.group == own.group && !changed.contains(&&key_of(name)) {
+            let state = if other.is_emptied() { "was made anew, and" } else { "keeps its data, which" };
+            complain!(
+                "stead: claim {name} of the same pod {state} may not fit this data; `stead volume list` shows whether \
+                 its earlier volume is left"
+            );
+        }
     }
     if claims.values().any(|other| other.application == own.application && other.group != own.group && !other.is_spare)
     {

@@ -4,24 +4,24 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
 use stead_api::Key;
 use stead_client::Client;
-use stead_control::facts::volume::adopting_claim;
 use stead_control::names::VOLUME;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::reservation::{Change, DURATION, ORDER, Order, Reservation};
 use stead_planner::claims::name_of;
 use stead_planner::history::History;
 
-use super::adopt::{POLL_EVERY, named_claim};
-use super::adoption_note::deliver;
+use super::adopt::POLL_EVERY;
 use super::replace_claim::Occupant;
 use crate::commands::restore::MANAGER;
+use crate::complain;
 
 /// A server takes an order at once, unless it has to ask a webhook.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(30);
+const TELL_OF_WAIT_AFTER: Duration = Duration::from_secs(3);
 /// A database may take long to shut down.
 const STOP_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -65,9 +65,16 @@ impl Wanted {
         claim
     }
 
+    fn reservation(&self, until: Timestamp) -> Reservation {
+        // An orphan's new volume has the note itself.
+        let note = History::of(if self.patch == json!({}) { &self.volume } else { &self.patch });
+        let noted_at = self.occupant.as_ref().and_then(|occupant| Some(note.last_beyond(&occupant.history())?.at));
+        Reservation::new(&self.volume, self.successor(), until, noted_at)
+    }
+
     fn change(&self, until: Timestamp) -> Change {
         let mut patch = self.patch.clone();
-        Reservation::new(&self.volume, self.successor(), until).attach(&mut patch);
+        self.reservation(until).attach(&mut patch);
         Change {
             volume: self.name().to_owned(),
             earlier_uid: self.volume["spec"]["claimRef"]["uid"].as_str().map(str::to_owned),
@@ -90,7 +97,7 @@ pub fn for_volumes(client: Client, all: &[&Wanted]) -> Result<()> {
 pub fn for_orphan(client: Client, wanted: &Wanted) -> Result<()> {
     let until = Timestamp::now() + DURATION;
     let mut volume = wanted.volume.clone();
-    Reservation::new(&wanted.volume, wanted.successor(), until).attach(&mut volume);
+    wanted.reservation(until).attach(&mut volume);
     Order { until, changes: vec![wanted.change(until)] }.attach(&mut volume);
     ensure!(client.create_object(VOLUME, &volume, MANAGER)?, "somebody else has adopted it meanwhile");
     await_claims(client, &[wanted])
@@ -113,8 +120,6 @@ fn await_claims(client: Client, all: &[&Wanted]) -> Result<()> {
     }
     for one in all {
         await_claim(client, one, begin)?;
-        // The controller does this too, but the notes for the repositories need it now.
-        deliver(client, &one.claim, History::of(&one.patch).with_all(History::of(&one.volume)))?;
     }
     for occupant in all.iter().filter_map(|one| one.occupant.as_ref()) {
         occupant.tell_of_volume(client)?;
@@ -125,18 +130,24 @@ fn await_claims(client: Client, all: &[&Wanted]) -> Result<()> {
 fn await_claim(client: Client, wanted: &Wanted, begin: Instant) -> Result<()> {
     let name = wanted.name();
     let claim_name = name_of(&wanted.claim);
+    let mut was_told = false;
     loop {
         let is_late = begin.elapsed() >= STOP_TIMEOUT;
         let volume = read(client, wanted)?;
-        let claim = client.object(&wanted.claim)?.unwrap_or_default();
-        let uid = &volume["spec"]["claimRef"]["uid"];
-        if uid.is_string() && *uid == claim["metadata"]["uid"] && named_claim(&volume) == wanted.claim {
+        if Reservation::of(&volume).is_none() {
+            let claim = client.object(&wanted.claim)?.unwrap_or_default();
+            let uid = &volume["spec"]["claimRef"]["uid"];
+            ensure!(
+                uid.is_string() && *uid == claim["metadata"]["uid"],
+                "claim {claim_name} does not use volume {name}, because something else has changed one of them"
+            );
             return Ok(());
         }
-        if adopting_claim(&volume).as_ref() != Some(&wanted.claim) {
-            bail!("claim {claim_name} does not use volume {name}, because something else has changed one of them");
+        ensure!(!is_late, "claim {claim_name} has not got volume {name} yet; `stead status` shows what it waits for");
+        if !was_told && begin.elapsed() >= TELL_OF_WAIT_AFTER {
+            complain!("waiting until claim {claim_name} has changed; the server goes on if you interrupt this");
+            was_told = true;
         }
-        ensure!(!is_late, "claim {claim_name} gets volume {name} when its pods have stopped; see `stead status`");
         std::thread::sleep(POLL_EVERY);
     }
 }

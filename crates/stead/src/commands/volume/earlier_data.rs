@@ -30,7 +30,7 @@ pub fn warn(client: Client, volume: &Value) -> Result<()> {
     let Some(made_at) = made_for_claim_at(volume) else { return Ok(()) };
     let claim = named_claim(volume);
     let way_back = if let Some(earlier) = volume_before(client, &claim, name, made_at)? {
-        format!("`stead volume adopt {earlier}` brings back the volume before it")
+        format!("`stead volume adopt {earlier}` brings back an older volume")
     } else if has_backup_before(client, &claim, made_at) {
         format!("`stead backups -n {}` shows the backups from before that", claim.namespace)
     } else {

@@ -9,6 +9,7 @@ use stead_control::names::{CLAIM, POD, VOLUME};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::DIRECTORY_ERROR;
 use stead_kinds::persistentvolume::reservation::Reservation;
+use stead_planner::history::History;
 use stead_transfer::saved::volume_key;
 
 use crate::complain;
@@ -106,6 +107,10 @@ impl Occupant {
         self.claim["metadata"]["uid"].as_str().unwrap_or_default().to_owned()
     }
 
+    pub fn history(&self) -> History {
+        History::of(&self.claim)
+    }
+
     /// Gives the successor what Helm and operators know the claim by.
     pub fn bequeath_to(&self, successor: &mut Value) {
         let meta = &self.claim["metadata"];
@@ -123,7 +128,8 @@ impl Occupant {
         let Some(name) = self.claim["spec"]["volumeName"].as_str() else { return Ok(()) };
         let volume = client.object(&volume_key(&self.claim))?;
         if volume.is_some_and(|volume| volume["metadata"]["annotations"][DIRECTORY_ERROR].is_null()) {
-            complain!("the present volume is kept; `stead volume adopt {name}` changes back to it");
+            let claim = self.claim["metadata"]["name"].as_str().unwrap_or_default();
+            complain!("the last volume of claim {claim} is kept; `stead volume adopt {name}` changes back to it");
         }
         Ok(())
     }

@@ -23,6 +23,7 @@ use stead_kinds::persistentvolume::identity::{
     self, ADOPT, DISMISSED, HELD, Identity, LEFT_BY, NEWEST, NOTICE, RECORD, Record, Report, SUPERSEDED, State,
 };
 use stead_kinds::persistentvolume::moves::{self, Move, SEALED};
+use stead_kinds::persistentvolume::reservation::RESERVATION;
 use stead_planner::copies::{Age, Disposal, compare, judge_stale};
 use stead_planner::history::{History, RESTORED};
 use stead_store::Event;
@@ -405,6 +406,10 @@ fn replaced_claim(view: &View, volume: &Object) -> Option<String> {
 fn update_history(view: &View, volume: &Object, value: &mut Value, plan: &mut Plan) {
     // Until the volume is bound, the claim of that name may be the one that it is to replace.
     let Some(claim) = claim_of_volume(view, volume).filter(|_| claim_uid(volume).is_some()) else { return };
+    if volume.meta.annotation(RESERVATION).is_some() {
+        // `reservation` moves that note, with the time of the change.
+        return;
+    }
     let history_of = |object: &Object| History::parse(object.meta.annotation(RESTORED).unwrap_or_default());
     let known = history_of(claim);
     let mut history = known.clone().with_all(history_of(volume));
