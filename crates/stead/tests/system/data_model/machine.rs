@@ -61,8 +61,10 @@ impl Machine {
 
     pub fn replace_disks(&self) {
         let mebibytes = 320 + (binary().metadata().unwrap().len() >> 19);
+        // Otherwise a filler takes all chunks for data, and so small a btrfs turns read-only for lack of metadata.
+        let options = if self.file_system == "btrfs" { "--mixed" } else { "" };
         self.unmount(STORE);
-        self.sh(&format!("cd disks; for disk in store volumes; do rm -f $disk; truncate -s {mebibytes}M $disk; mkfs.{} -q $disk || exit; done", self.file_system));
+        self.sh(&format!("cd disks; for disk in store volumes; do rm -f $disk; truncate -s {mebibytes}M $disk; mkfs.{} {options} -q $disk || exit; done", self.file_system));
         self.mount(STORE);
         self.mount(VOLUMES);
     }
@@ -123,7 +125,10 @@ impl Drop for Machine {
             eprintln!(
                 "{}",
                 self.cluster.sh(&format!(
-                    "kubectl -n m get {kinds}; kubectl -n m events | tail -20; ls -a {VOLUMES}; tail data/stead.log"
+                    "kubectl -n m get {kinds}; kubectl -n m events | tail -20; ls -a {VOLUMES}; tail data/stead.log; \
+                     df {VOLUMES}; for pid in $(pgrep -x writer); do grep -q {} /proc/$pid/mountinfo && \
+                     ps -o pid,stat,time,wchan:32 $pid && cat /proc/$pid/{{stack,cgroup}}; done",
+                    self.cluster.dir.file_name().unwrap().display()
                 ))
             );
         }
