@@ -161,3 +161,27 @@ fn an_orphan_of_unknown_origin_inherits_no_backup_of_adopted_data() {
     }
     cluster.stead("restore sts/db --dry-run").says("data that you have since given up");
 }
+
+#[test]
+fn a_volume_that_is_adopted_again_keeps_the_local_backups_of_its_last_claim() {
+    let cluster = &with_database("adopt-twice");
+    cluster.sh("RESTIC_PASSWORD=x stead repository add disk local:$PWD/restic --data-dir data").ok();
+    let first = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    cluster.eventually(&format!("kubectl get pv {first} -o json | grep token"));
+    cluster
+        .kubectl(&format!(r#"patch pv {first} -p '{{"spec": {{"persistentVolumeReclaimPolicy": "Retain"}}}}'"#))
+        .ok();
+    cluster.stead("backup sts/db --to disk").ok();
+    let lose_and_adopt = |day: &str| {
+        await_next_second(cluster);
+        empty_database(cluster);
+        cluster.stead(&format!("volume adopt {first} --yes")).ok();
+        runs_with(cluster, "node-0", day);
+    };
+    lose_and_adopt("monday");
+    cluster.sh("kubectl exec db-0 -- sh -c 'echo tuesday > /data/day'").ok();
+    cluster.stead("backup sts/db").ok();
+    lose_and_adopt("tuesday");
+    let plan = cluster.stead("restore sts/db --dry-run").ok();
+    assert!(plan.contains("data-db-0, from backup db-local-") && !plan.contains("given up"), "{plan}");
+}

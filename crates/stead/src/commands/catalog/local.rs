@@ -46,6 +46,8 @@ pub struct Snapshot {
     /// Empty for that of a CSI driver.
     pub node: String,
     pub directory: String,
+    /// The name of the PersistentVolume that it was taken of.
+    pub volume: String,
     pub owner_status: Option<Value>,
 }
 
@@ -191,6 +193,7 @@ fn snapshot_of(objects: &Objects, key: &Key, content: Option<&str>) -> Snapshot 
         name: key.name.to_string(),
         node: content["metadata"]["labels"][MANAGED_BY].as_str().unwrap_or_default().into(),
         directory: content["status"]["snapshotHandle"].as_str().unwrap_or_default().into(),
+        volume: content["spec"]["source"]["volumeHandle"].as_str().unwrap_or_default().into(),
         owner_status: object["metadata"]["annotations"][OWNER_STATUS]
             .as_str()
             .and_then(|text| serde_json::from_str(text).ok()),

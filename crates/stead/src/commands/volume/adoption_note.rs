@@ -18,6 +18,7 @@ use super::adopt::passed_over;
 use super::copies::{Data, Kind};
 use crate::commands::backup::{identity, workspace_with_server};
 use crate::commands::backups;
+use crate::commands::catalog::entry::Holder;
 use crate::commands::catalog::{Query, notes, read_or_mark};
 use crate::complain;
 
@@ -106,17 +107,25 @@ fn search_backups(client: Client, claim: &Key, data: &Data, after: Option<Timest
         ..Query::default()
     };
     let mut catalog = backups::open(query.clone(), None)?;
-    // Local backups record no token. A retained volume has the data of all that its claim has had since one with it.
+    // Local backups record no token. A retained volume has the data of all that it, or its claim, has had since one
+    // with the token. The volume may have had several claims.
     let mut last_local_by_creation = BTreeMap::new();
+    let mut last_local_of_volume = None;
     for entry in catalog.entries.iter_mut().filter(|entry| Some(entry.point.time) > after).take(RECORDS_MAX) {
         read_or_mark(entry, &query)?;
         let created = entry.point.claims.get(&name_of(claim)).and_then(|saved| saved.created);
         if entry.is_local() && entry.point.form == Form::Backup && data.kind == Kind::Retained && !data.is_given_up {
             last_local_by_creation.entry(created).or_insert(entry.point.time);
+            if let Holder::Snapshots(snapshots) = &entry.holder
+                && snapshots.of_claims.get(&name_of(claim)).is_some_and(|snapshot| snapshot.volume == data.directory)
+            {
+                last_local_of_volume.get_or_insert(entry.point.time);
+            }
         }
         let volume = entry.saved.as_ref().and_then(|saved| saved.objects.get(&volume_key(saved.objects.get(claim)?)));
         if volume.and_then(notes::token_of).as_ref() == Some(&data.token) {
-            return Ok(Some(last_local_by_creation.remove(&created).unwrap_or(entry.point.time)));
+            let last_local = last_local_by_creation.remove(&created).max(last_local_of_volume);
+            return Ok(Some(last_local.unwrap_or(entry.point.time)));
         }
     }
     ensure!(catalog.troubles.is_empty(), "{}", catalog.troubles.join("; "));
