@@ -23,6 +23,8 @@ fn refused(why: &str) -> Option<Advice> {
         "set those fields in the template's securityContext"
     } else if why.contains("failed calling webhook") {
         "start that webhook, or delete its configuration"
+    } else if why.contains("pvc ") && why.contains("is being deleted") {
+        "it goes on when that claim is gone"
     } else {
         "correct the template, or what the message names"
     };

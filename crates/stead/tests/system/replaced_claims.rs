@@ -385,3 +385,29 @@ fn a_pod_whose_claim_is_gone_is_led_to_the_retained_volume() {
     cluster.stead(&format!("volume adopt {volume}")).ok();
     cluster.eventually("kubectl exec solo -- grep old /data/rows");
 }
+
+#[test]
+fn no_adoption_overtakes_an_interrupted_restore() {
+    let cluster = &with_two_claims("adopt-in-restore");
+    let lose_claim = |starts: u32| {
+        let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+        cluster.kubectl(&format!("patch pv {volume} -p '{RETAIN}'")).ok();
+        cluster.sh("kubectl delete pvc data-db-0 --wait=false && kubectl delete pod db-0").ok();
+        cluster.eventually(&format!("[ $(wc -l < log/starts) = {starts} ]"));
+        volume
+    };
+    let full = lose_claim(2);
+    let marks = "stead.local/restoring=undo-1 stead.local/restore-command='stead restore sts/db'";
+    cluster.kubectl(&format!("annotate pv {} {marks}", cluster.value("pvc data-db-0", "{.spec.volumeName}"))).ok();
+    let adopt = format!("volume adopt {full} --yes");
+    assert!(cluster.stead(&adopt).fails().contains("finish it first with `stead restore sts/db`"));
+
+    let half = lose_claim(3);
+    cluster.stead(&adopt).ok();
+    cluster.eventually("[ \"$(tail -1 log/starts)\" = 'old / old' ]");
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    let advice = format!("delete pv {half}");
+    assert!(cluster.stead("backup --to disk").fails().contains(&advice));
+    cluster.kubectl(&advice).ok();
+    cluster.stead("backup --to disk").ok();
+}

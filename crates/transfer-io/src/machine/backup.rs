@@ -8,6 +8,7 @@ use std::{fs, io};
 use anyhow::{Context, Result, ensure};
 use stead_backup_format::inventory::{self, Inventory};
 use stead_backup_restic::{Access, Backup, Source, Task};
+use stead_control::facts::volume::retained_since;
 use stead_control::names::VOLUME;
 use stead_file_tree::copy::Copies;
 use stead_host::workspace::Workspace;
@@ -100,6 +101,14 @@ impl<'a> Staging<'a> {
         // Nobody would open an orphan, and it is the data of no claim.
         let object = self.objects.find(VOLUME, "", &volume.name)?;
         let host = self.server.hosts().get(volume.home()?)?;
+        if is_being_restored(object) && retained_since(&object.value()).is_some() {
+            let name = &volume.name;
+            return Some(format!(
+                "{} was deleted during a restore, so its volume {name} may be incomplete; `kubectl delete pv {name}` \
+                 gives that up, and keeps its directory",
+                volume.of
+            ));
+        }
         if is_being_restored(object) {
             return Some(format!("{} {BEING_RESTORED}", volume.of));
         }

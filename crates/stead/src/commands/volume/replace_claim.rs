@@ -7,7 +7,7 @@ use stead_control::facts::list;
 use stead_control::facts::volume::adopting_claim;
 use stead_control::names::{CLAIM, POD, VOLUME};
 use stead_json::{Value, json};
-use stead_kinds::persistentvolume::directory::DIRECTORY_ERROR;
+use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, RESTORE_COMMAND};
 use stead_kinds::persistentvolume::reservation::Reservation;
 use stead_planner::history::History;
 use stead_transfer::saved::volume_key;
@@ -84,6 +84,13 @@ impl Occupant {
         ensure!(spec["volumeMode"] == volume["spec"]["volumeMode"], "{exists} with another volumeMode; {other}");
         for pod in pods_of(client, key)? {
             ensure!(pod.has_controller, "{exists}, and nothing would replace its pod {}; {other}", pod.key.name);
+        }
+        // That restore would later replace the adopted data, and its undo would not have it.
+        let present = if spec["volumeName"].is_string() { client.object(&volume_key(&claim))? } else { None };
+        if let Some(command) = present.unwrap_or_default()["metadata"]["annotations"][RESTORE_COMMAND].as_str() {
+            bail!(
+                "{exists}, and is being restored. If that was interrupted, finish it first with `{command}`; or {other}"
+            );
         }
         client.check_deletion(key).with_context(|| format!("{exists}, and may not be deleted; {other}"))?;
         let effect = "restarts its pods on this data, and keeps its present volume";
