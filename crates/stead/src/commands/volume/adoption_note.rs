@@ -107,8 +107,8 @@ fn search_backups(client: Client, claim: &Key, data: &Data, after: Option<Timest
         ..Query::default()
     };
     let mut catalog = backups::open(query.clone(), None)?;
-    // Local backups record no token. A retained volume has the data of all that it, or its claim, has had since one
-    // with the token. The volume may have had several claims.
+    // Local backups record no token. After a backup with the token, a local one has this data too if it is of the same
+    // claim or the same volume. An earlier adoption may have given the volume another claim.
     let mut last_local_by_creation = BTreeMap::new();
     let mut last_local_of_volume = None;
     for entry in catalog.entries.iter_mut().filter(|entry| Some(entry.point.time) > after).take(RECORDS_MAX) {
