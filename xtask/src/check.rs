@@ -2,6 +2,7 @@
 
 mod groups;
 mod needs;
+mod panics;
 mod suites;
 mod table;
 
@@ -16,7 +17,7 @@ use anyhow::{Result, ensure};
 use self::groups::Group;
 use self::needs::Need;
 use self::suites::{PublicCopy, Suites};
-use self::table::{Row, Table};
+use self::table::{Outcome, Row, Table};
 use crate::{build, cargo, packages, page, run, tidy};
 
 const SIMULATOR: &str = "stead-sim";
@@ -201,7 +202,8 @@ impl Run<'_> {
         let mut row = Row::new("simulators");
         for arguments in self.length.simulations {
             let name = format!("simulator: {arguments}");
-            row.count(&name, step(&name, || run(in_idle_time(simulator).args(arguments.split(' ')))).is_ok());
+            let result = step(&name, || run(in_idle_time(simulator).args(arguments.split(' '))));
+            row.count(&name, Outcome::of(&result));
         }
         row
     }
@@ -214,7 +216,7 @@ fn long_tests(suites: &Suites, others: &Table) -> Result<Row> {
     } else if let Err(why) = packages::ensure(groups::LONG_PACKAGES) {
         row.obstacles.push(why.to_string());
     } else {
-        row.count("the site of the manual", step("the site of the manual", crate::book::run).is_ok());
+        row.count("the site of the manual", Outcome::of(&step("the site of the manual", crate::book::run)));
         for (suite, filters) in LONG_TESTS {
             step(&format!("long tests: {suite}"), || suites.ignored(suite, filters, &mut row))?;
         }

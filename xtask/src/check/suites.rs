@@ -9,7 +9,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 
 use super::groups::UNITS;
-use super::table::{Row, Table};
+use super::panics::Panics;
+use super::table::{Outcome, Row, Table};
 use crate::{cargo, packages};
 
 /// Whole-system tests mostly wait for containers and timers, so a small machine runs more of them at once than it has
@@ -77,7 +78,7 @@ impl Suites<'_> {
             command.args(["--config", &format!("target.'cfg(unix)'.runner='{AS_ORDINARY_USER}'")]);
         }
         let mut row = Row::new("cargo test");
-        follow(command.arg("--"), |test, has_passed| row.count(test, has_passed))?;
+        follow(command.arg("--"), |test, outcome| row.count(test, outcome))?;
         Ok(row)
     }
 
@@ -91,38 +92,42 @@ impl Suites<'_> {
         if tests.is_empty() {
             return Ok(());
         }
-        follow(self.command(suite)?.arg("--exact").args(tests), |test, has_passed| {
+        follow(self.command(suite)?.arg("--exact").args(tests), |test, outcome| {
             let test = format!("{suite}::{test}");
-            table.row_of(&test).count(&test, has_passed);
+            table.row_of(&test).count(&test, outcome);
         })
     }
 
     pub fn ignored(&self, suite: &str, filters: &[&str], row: &mut Row) -> Result<()> {
-        follow(self.command(suite)?.arg("--ignored").args(filters), |test, has_passed| row.count(test, has_passed))
+        follow(self.command(suite)?.arg("--ignored").args(filters), |test, outcome| row.count(test, outcome))
     }
 }
 
 /// Shows all output but the lines of tests that pass or are ignored. The exit code has the last word.
-fn follow(command: &mut Command, mut count: impl FnMut(&str, bool)) -> Result<()> {
+fn follow(command: &mut Command, mut count: impl FnMut(&str, Outcome)) -> Result<()> {
     let mut child = command.arg("--format=pretty").stdout(Stdio::piped()).spawn()?;
-    let mut has_failure = false;
+    let mut failed = Vec::new();
+    let mut panics = Panics::default();
     for line in BufReader::new(child.stdout.take().context("cargo has no output")?).split(b'\n') {
         let line = String::from_utf8_lossy(&line?).into_owned();
+        panics.read(&line);
         match line.strip_prefix("test ").and_then(|rest| rest.split_once(" ... ")) {
-            Some((test, result)) if result.starts_with("ok") => count(test, true),
+            Some((test, result)) if result.starts_with("ok") => count(test, Outcome::Passed),
             Some((_, result)) if result.starts_with("ignored") => {}
             Some((test, result)) if result.starts_with("FAILED") => {
                 println!("{line}");
-                has_failure = true;
-                count(test, false);
+                failed.push(test.to_owned());
             }
             _ if line.is_empty() || line == "running 0 tests" || line.starts_with("test result: ok. 0 passed") => {}
             _ => println!("{line}"),
         }
     }
     let status = child.wait()?;
-    if !status.success() && !has_failure {
-        count(&format!("a test program ({status})"), false);
+    if !status.success() && failed.is_empty() {
+        count(&format!("a test program ({status})"), Outcome::Failed { cause: Vec::new() });
+    }
+    for test in failed {
+        count(&test, Outcome::Failed { cause: panics.take(&test) });
     }
     Ok(())
 }

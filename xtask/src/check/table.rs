@@ -10,9 +10,29 @@ use super::groups::ALL;
 pub struct Row {
     pub name: String,
     pub passed: usize,
-    pub failed: Vec<String>,
+    pub failed: Vec<Failure>,
     /// Why the group, or a part of it, does not run.
     pub obstacles: Vec<String>,
+}
+
+pub struct Failure {
+    test: String,
+    /// The first lines of its panic or its error.
+    cause: Vec<String>,
+}
+
+pub enum Outcome {
+    Passed,
+    Failed { cause: Vec<String> },
+}
+
+impl Outcome {
+    pub fn of(step: &Result<()>) -> Outcome {
+        match step {
+            Ok(()) => Outcome::Passed,
+            Err(error) => Outcome::Failed { cause: vec![format!("{error:#}")] },
+        }
+    }
 }
 
 impl Row {
@@ -20,11 +40,10 @@ impl Row {
         Row { name: name.to_owned(), ..Row::default() }
     }
 
-    pub fn count(&mut self, test: &str, has_passed: bool) {
-        if has_passed {
-            self.passed += 1;
-        } else {
-            self.failed.push(test.to_owned());
+    pub fn count(&mut self, test: &str, outcome: Outcome) {
+        match outcome {
+            Outcome::Passed => self.passed += 1,
+            Outcome::Failed { cause } => self.failed.push(Failure { test: test.to_owned(), cause }),
         }
     }
 }
@@ -75,9 +94,12 @@ impl fmt::Display for Table {
                 format!("{:34}{:6}{:8}  {part}{}", row.name, row.passed, row.failed.len(), row.obstacles.join("; "));
             writeln!(f, "{}", line.trim_end())?;
         }
-        let failed: Vec<&String> = self.rows.iter().flat_map(|row| &row.failed).collect();
-        for test in &failed {
+        let failed: Vec<&Failure> = self.rows.iter().flat_map(|row| &row.failed).collect();
+        for Failure { test, cause } in &failed {
             writeln!(f, "FAILED {test}")?;
+            for line in cause {
+                writeln!(f, "    {line}")?;
+            }
         }
         write!(f, "{} passed, {} failed", self.rows.iter().map(|row| row.passed).sum::<usize>(), failed.len())
     }
@@ -91,12 +113,13 @@ mod tests {
     fn a_group_that_cannot_run_is_named_and_fails_only_in_ci() {
         let obstacles = ALL.iter().map(|group| (group.name == "several servers").then(|| "needs etcd".to_owned()));
         let mut table = Table::new(obstacles.collect());
-        table.rows.iter_mut().for_each(|row| row.count("some", true));
+        table.rows.iter_mut().for_each(|row| row.count("some", Outcome::Passed));
         assert!(table.admit("system::drills::one") && !table.admit("system::repositories::one"));
         let shown = table.to_string();
         assert!(shown.lines().any(|line| line.starts_with("disks") && line.ends_with("a part needs etcd")), "{shown}");
         assert!(table.verdict(false).is_ok() && table.verdict(true).is_err());
-        table.row_of("system::drills::one").count("one", false);
+        table.row_of("system::drills::one").count("one", Outcome::Failed { cause: vec!["no leader".into()] });
+        assert!(table.to_string().contains("FAILED one\n    no leader\n"));
         assert!(table.verdict(false).is_err());
     }
 }
