@@ -148,7 +148,7 @@ impl OwnEtcd {
         let mut candidates = Vec::new();
         for program in self.programs()? {
             let mut command = self.member_command(&program.path);
-            command.args(flags).stdout(log.try_clone()?).stderr(log.try_clone()?);
+            command.args(program.later_defaults()).args(flags).stdout(log.try_clone()?).stderr(log.try_clone()?);
             candidates.push(Candidate { version: program.version, command, has_failed: false });
         }
         let current = Arc::new(Mutex::new(Current { version: candidates[0].version.clone(), has_answered: false }));

@@ -30,6 +30,12 @@ impl Program {
         let version = said.lines().find_map(|line| line.strip_prefix("etcd Version: "))?;
         Some(Program { path, version: version.trim().to_owned() })
     }
+
+    /// The flags for what later releases do by default. Without pre-vote, a member that was cut off deposes the leader
+    /// when it comes back.
+    pub fn later_defaults(&self) -> &'static [&'static str] {
+        if minor(&self.version) == Some(4) { &["--pre-vote"] } else { &[] }
+    }
 }
 
 /// How a release relates to the one that has written the data.

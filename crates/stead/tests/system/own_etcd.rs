@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::cluster::Cluster;
 use crate::images;
-use crate::rack::Rack;
+use crate::rack::{Rack, address};
 use crate::servers::load_image;
 use crate::sets::{manifest, of_pods, roll_out};
 
@@ -87,6 +87,39 @@ fn writes_go_on_while_a_lost_server_is_removed() {
     voters(cluster, "a", 2);
     cluster.kubectl("create configmap after").ok();
     cluster.sh("cat a/stead.log b/stead.log > logs && ! grep 'WARN.*etcd' logs").ok();
+}
+
+#[test]
+fn a_member_that_was_cut_off_does_not_depose_the_leader() {
+    let rack = Rack::bare("own-etcd-terms");
+    let cluster = &rack.cluster;
+    let invitation = cluster.sh(&rack.up("a", "--ha --node-name a")).ok();
+    for machine in ["b", "c"] {
+        rack.join(machine, &invitation);
+    }
+    voters(cluster, "a", 3);
+    let status_of = |machine: &str| {
+        format!(
+            "on {machine} etcdctl --endpoints https://{}:12379 --cacert {machine}/pki/etcd/ca.crt \
+             --cert {machine}/etcd/member.pem --key {machine}/etcd/member.pem endpoint status -w json",
+            address(machine)
+        )
+    };
+    let term = || cluster.sh(&format!("{} | jq -e '.[0].Status.raftTerm'", status_of("a"))).ok();
+    let write_through =
+        |machine: &str| cluster.eventually(&format!("via {machine} create configmap at-$RANDOM --request-timeout 3s"));
+    let returns_without_election = || {
+        rack.connect("c", false);
+        cluster.eventually(&format!("{} | grep 'no leader'", status_of("c")));
+        write_through("a");
+        let before = term();
+        rack.connect("c", true);
+        cluster.eventually(&format!("{} | jq -e '.[0].Status.leader'", status_of("c")));
+        write_through("c");
+        term() == before
+    };
+    // A busy machine has elections of its own. Without pre-vote, every return has one.
+    assert!((0..3).any(|_| returns_without_election()));
 }
 
 #[test]

@@ -80,6 +80,8 @@ impl Rack {
     }
 
     /// Starts the members, after killing those that run.
+    ///
+    /// etcd 3.4 needs `--pre-vote`, or a member that was cut off deposes the leader when it comes back.
     pub fn start_etcd(&self, flags: &str) {
         self.kill_etcd();
         let (cluster, machines) = (&self.cluster, self.members);
@@ -89,7 +91,7 @@ impl Rack {
             let (own, peers, dir) = (address(machine), peers.join(","), cluster.dir.display());
             let command = format!(
                 "exec nsenter --net=net-{machine} etcd --name {machine} --data-dir {dir}/etcd-{machine} --initial-cluster {peers} \
-                 --listen-peer-urls http://{own}:2380 --initial-advertise-peer-urls http://{own}:2380 \
+                 --pre-vote --listen-peer-urls http://{own}:2380 --initial-advertise-peer-urls http://{own}:2380 \
                  --listen-client-urls https://{own}:2379 --advertise-client-urls https://{own}:2379 \
                  --cert-file etcd.crt --key-file etcd.key --client-cert-auth --trusted-ca-file ca.crt {flags} 2> etcd-{machine}.log"
             );
