@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use serde_json::json;
 
 use crate::cluster::Cluster;
-use crate::plans::{await_next_second, refused};
+use crate::plans::refused;
 use crate::sets;
 
 const RETAIN: &str = r#"{"spec": {"persistentVolumeReclaimPolicy": "Retain"}}"#;
@@ -28,7 +28,6 @@ fn protected(name: &str) -> Cluster {
     install(&cluster);
     cluster.kubectl("-n shop exec db-0 -- touch /data/orders").ok();
     cluster.stead("backup sts/db -n shop --to disk").ok();
-    await_next_second(&cluster);
     cluster
 }
 

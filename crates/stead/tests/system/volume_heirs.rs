@@ -93,7 +93,6 @@ fn a_recovery_prefers_the_data_before_a_restored_local_backup_to_an_empty_claim(
     cluster.sh("kubectl exec db-0 -- sh -c 'echo tuesday > /data/day'").ok();
     cluster.stead("backup sts/db").ok();
     let local = cluster.value("setbackups", "{.items[0].metadata.name}");
-    await_next_second(cluster);
     empty_database(cluster);
     cluster.stead("backup --to disk").ok();
     cluster.stead(&format!("restore sts/db --backup {local} --yes")).ok();
@@ -173,7 +172,6 @@ fn a_volume_that_is_adopted_again_keeps_the_local_backups_of_its_last_claim() {
         .ok();
     cluster.stead("backup sts/db --to disk").ok();
     let lose_and_adopt = |day: &str| {
-        await_next_second(cluster);
         empty_database(cluster);
         cluster.stead(&format!("volume adopt {first} --yes")).ok();
         runs_with(cluster, "node-0", day);
