@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 
 const LINES_MAX: usize = 12;
 const LINE_CHARS_MAX: usize = 400;
+/// How the first line after a panic's message can begin.
+const AFTER_PANIC: [&str; 4] = ["stack backtrace:", "note: run with", "--- the cluster", "failures:"];
 
 #[derive(Default)]
 pub struct Panics {
@@ -24,10 +26,7 @@ impl Panics {
             self.is_in_panic = !self.first_of_test.contains_key(&self.test);
         } else if line.is_empty() {
             return;
-        } else if ["stack backtrace:", "note: run with", "--- the cluster", "failures:"]
-            .iter()
-            .any(|end| line.starts_with(end))
-        {
+        } else if AFTER_PANIC.iter().any(|start| line.starts_with(start)) {
             self.is_in_panic = false;
         }
         if self.is_in_panic {

@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 
-/// A claim counts each backup as its own that is of the same second as the data that it has inherited.
+/// Leaves a whole second empty, because the planner compares a backup with a claim's inherited data in whole seconds.
 pub fn await_next_second(cluster: &Cluster) {
     cluster.eventually(&format!("[ $(date +%s) -gt {} ]", jiff::Timestamp::now().as_second() + 1));
 }

@@ -52,27 +52,27 @@ pub fn reconcile(view: &View, claim: &Arc<Object>) -> Plan {
     plan
 }
 
-/// Lets a deleted claim go, which no pod uses.
+/// Removes the protection of a deleted claim that no pod uses, unless the claim has to wait.
 fn release(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
     if let Some(clone) = waiting_clone(view, claim) {
         let message = format!("it stays until its clone {} is made for a first pod, or is deleted", clone.key.name);
         tell_once(view, claim, Note::normal(&claim.key, "WaitForClone", message), plan);
     } else if last_backup(view, claim).is_some_and(|time| time.as_second() == view.now.as_second()) {
-        // Creation times have whole seconds. A successor of this second would take that backup for one of its own.
-        plan.wake(facts::after(Timestamp::UNIX_EPOCH, view.now.as_second() + 1));
+        // Creation times have whole seconds, so that backup would count for a new claim created in this second.
+        plan.wake(facts::after(facts::whole_seconds(view.now), 1));
     } else {
         plan.update(CLAIM, finalizers::without(claim, PROTECTION));
     }
 }
 
-/// The latest time that a backup of a deleted claim may have.
+/// The time of a deleted claim's last backup. Only claims of Stead's own directories are labelled with their SetBackup.
 fn last_backup(view: &View, claim: &Object) -> Option<Timestamp> {
     let volume = directory::volume_of(view, claim);
     let of_cluster = volume.and_then(|volume| volume.meta.annotation(LAST_BACKUP)?.parse().ok());
     let Some(uid) = claim.meta.label(LAST_BACKUP_UID) else { return of_cluster };
     let of_application = match view.list(SET_BACKUP, &claim.key.namespace).find(|backup| *backup.meta.uid == *uid) {
         Some(backup) => BackupStatus::of(backup).time(),
-        // Its data can outlast the object, as when the namespace is deleted.
+        // A backup's data can outlast its SetBackup, as when the namespace is deleted. Assume it was just taken.
         None => claim.meta.deletion_timestamp(),
     };
     of_cluster.max(of_application)
