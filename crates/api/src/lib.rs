@@ -8,6 +8,7 @@ pub mod apply;
 mod architecture;
 mod cached_bytes;
 mod cidr;
+pub mod creation;
 pub mod difference;
 mod digest;
 pub mod document;

@@ -114,6 +114,11 @@ impl Meta {
         self.owner_references.iter().find(|owner| owner.controller)
     }
 
+    /// See [`crate::creation`].
+    pub fn created(&self) -> Option<Timestamp> {
+        Some(crate::creation::with_milliseconds(self.creation_timestamp?, &self.uid))
+    }
+
     pub fn is_deleting(&self) -> bool {
         self.deletion_timestamp.is_some()
     }

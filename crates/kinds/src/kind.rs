@@ -52,6 +52,8 @@ pub struct Kind {
     pub schema: SchemaRef,
     /// Whether `metadata.generation` increases with changes outside metadata and status.
     pub has_generation: bool,
+    /// Whether the uid has the milliseconds of the creation. See [`stead_api::creation`].
+    pub has_dated_uid: bool,
     /// Whether PUT works without a resourceVersion, and whether PUT can create objects.
     pub unconditional_update: bool,
     pub create_on_update: bool,
@@ -264,6 +266,7 @@ impl Kind {
             hooks: Hooks::NONE,
             schema: SchemaRef::Definition(definition),
             has_generation: false,
+            has_dated_uid: false,
             unconditional_update: true,
             create_on_update: false,
             status_keeps: &[],

@@ -43,6 +43,7 @@ pub const PERSISTENTVOLUME: Kind = Kind {
     columns: COLUMNS,
     fields: Fields { is_written_in_bursts: true, computed_terms: Some(directory::host_terms), ..Fields::NONE },
     hooks: Hooks::of::<PersistentVolume>(),
+    has_dated_uid: true,
     ..Kind::plain(
         "persistentvolumes",
         "",

@@ -28,6 +28,7 @@ pub const PERSISTENTVOLUMECLAIM: Kind = Kind {
     columns: COLUMNS,
     fields: Fields { labels_indexed: true, is_written_in_bursts: true, ..Fields::NONE },
     hooks: Hooks::of::<PersistentVolumeClaim>(),
+    has_dated_uid: true,
     ..Kind::plain(
         "persistentvolumeclaims",
         "",

@@ -13,6 +13,17 @@ fn map(name: &str, value: &str) -> Value {
 }
 
 #[test]
+fn a_claim_has_the_millisecond_of_its_creation_only_in_its_uid() {
+    let mut server = Server::new();
+    server.now = "2026-01-01T00:00:00.25Z".parse().unwrap();
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    let claim = json!({"metadata": {"name": "data"}, "spec": spec});
+    let made = server.make("/api/v1/namespaces/default/persistentvolumeclaims", claim);
+    assert_eq!(made["metadata"]["creationTimestamp"], "2026-01-01T00:00:00Z");
+    assert_eq!(stead_api::creation::of(&made), Some(server.now));
+}
+
+#[test]
 fn create_fills_in_what_the_server_says() {
     let mut server = Server::new();
     let made = server.make(MAPS, map("a", "1"));

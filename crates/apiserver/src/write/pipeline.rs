@@ -223,7 +223,11 @@ impl PendingWrite {
                 "" => meta.remove("namespace"),
                 namespace => meta.insert("namespace".into(), json!(namespace)),
             };
-            meta.insert("uid".into(), json!(ctx.ids.uid()));
+            let mut uid = ctx.ids.uid();
+            if self.kind.has_dated_uid {
+                stead_api::creation::date_uid(&mut uid, ctx.now);
+            }
+            meta.insert("uid".into(), json!(uid));
             meta.insert("creationTimestamp".into(), json!(rfc3339(ctx.now)));
             if self.kind.has_generation {
                 meta.insert("generation".into(), json!(1));
