@@ -207,7 +207,6 @@ fn kind_of(keyword: &str) -> (KindName, &'static str, &'static str, bool) {
         "pdb" => (DISRUPTION_BUDGET, "policy/v1", "PodDisruptionBudget", true),
         "crd" => (CUSTOM_RESOURCE, "apiextensions.k8s.io/v1", "CustomResourceDefinition", false),
         "csr" => (CERTIFICATE_REQUEST, "certificates.k8s.io/v1", "CertificateSigningRequest", false),
-        "setbackup" => (SET_BACKUP, "stead.local/v1", "SetBackup", true),
         "secret" => (SECRET, "v1", "Secret", true),
         "ing" => (INGRESS, "networking.k8s.io/v1", "Ingress", true),
         "ingclass" => (INGRESS_CLASS, "networking.k8s.io/v1", "IngressClass", false),

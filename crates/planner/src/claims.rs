@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use stead_api::{Key, KindName, LabelSelector};
+use stead_api::{Key, KindName, LabelSelector, creation};
 use stead_json::{Value, json};
 use stead_kinds::names::{CLAIM, CRON_JOB, DAEMON_SET, DEPLOYMENT, POD, SERVICE, STATEFUL_SET};
 use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
 use stead_kinds::statefulset::options::{RESERVE_ORDINALS, ordinals, replica_ranges};
+use stead_kinds::stead::set_backup::BackupStatus;
 
 use crate::application::labels_of;
 use crate::history::History;
@@ -41,10 +42,43 @@ pub struct Claim {
     pub of_namesakes: History,
 }
 
+/// A claim in a backup or a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SavedClaim {
+    /// The moment of its data.
+    pub time: Timestamp,
+    /// When it was created, if the backup has recorded that.
+    pub created: Option<Timestamp>,
+}
+
+impl SavedClaim {
+    /// `None` while the SetBackup has no data.
+    pub fn in_backup(status: &BackupStatus, claim: &str) -> Option<SavedClaim> {
+        Some(SavedClaim { time: status.time()?, created: status.volume_of(claim).and_then(|volume| volume.created) })
+    }
+
+    /// Whether it is an earlier claim than the one with its name that was created at this time.
+    pub fn precedes(self, successor: Timestamp) -> bool {
+        match self.created {
+            // The record counts first, because the time of the data may come from the clock of another machine.
+            Some(created) if created == successor => false,
+            // A server of an earlier release records whole seconds.
+            Some(created) if created.as_second() < successor.as_second() => true,
+            _ => self.is_from_before(successor),
+        }
+    }
+
+    /// A volume notes its last backup in whole seconds. Such a time stands for all of its second.
+    fn is_from_before(self, event: Timestamp) -> bool {
+        if self.time.subsec_nanosecond() == 0 { self.time.as_second() < event.as_second() } else { self.time < event }
+    }
+}
+
 impl Claim {
-    /// Whether data of this time is its own, and not that of an earlier claim with its name.
-    pub fn existed_at(&self, time: Timestamp) -> bool {
-        self.created <= Some(time) || self.history.origin().is_some_and(|origin| origin.as_second() <= time.as_second())
+    /// Whether the saved data is its own or what it has inherited, and not that of another claim with its name.
+    pub fn owns(&self, saved: SavedClaim) -> bool {
+        let is_of_predecessor = self.created.is_some_and(|created| saved.precedes(created));
+        !is_of_predecessor || self.history.origin().is_some_and(|origin| !saved.is_from_before(origin))
     }
 
     /// Whether it has got the data of an earlier claim with its name. It does not know when that one began.
@@ -52,9 +86,9 @@ impl Claim {
         self.history.origin().is_some_and(|origin| Some(origin) < self.created)
     }
 
-    /// Whether the data of this time was given up, by this claim or by one before it.
-    pub fn gives_up(&self, time: Timestamp) -> bool {
-        self.history.gives_up(time) || !self.existed_at(time) && self.of_namesakes.gives_up(time)
+    /// Whether the saved data was given up, by this claim or by one before it.
+    pub fn gives_up(&self, saved: SavedClaim) -> bool {
+        self.history.gives_up(saved.time) || !self.owns(saved) && self.of_namesakes.gives_up(saved.time)
     }
 
     /// See [`History::rejects`].
@@ -241,8 +275,7 @@ impl Search<'_> {
         if self.found.get(&name).is_some_and(|known| !is_writer || !known.is_spare || known.group != name) {
             return;
         }
-        let meta = &claim["metadata"];
-        let is_excluded = meta["annotations"][EXCLUDE_FROM_BACKUP] == "true";
+        let is_excluded = claim["metadata"]["annotations"][EXCLUDE_FROM_BACKUP] == "true";
         let mut owners = self.owners_of(user);
         for owner in self.owners_of_domain(user) {
             if !owners.contains(&owner) {
@@ -263,7 +296,7 @@ impl Search<'_> {
             owners,
             group: if is_excluded { name.clone() } else { group.unwrap_or_else(|| name.clone()) },
             is_spare: is_spare || is_excluded,
-            created: meta["creationTimestamp"].as_str().and_then(|text| text.parse().ok()),
+            created: creation::of(claim),
             beginning: Beginning::of(claim),
             history: History::of(claim),
             of_namesakes: History::default(),

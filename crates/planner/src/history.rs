@@ -257,12 +257,11 @@ impl Histories {
 
     /// The history of a claim of a backup, with what has happened to it since. The record is of the same backup.
     pub fn of_claim(&self, name: &str, claim: &Value, record: Option<&Record>) -> History {
-        let created = claim["metadata"]["creationTimestamp"].as_str().and_then(|text| text.parse().ok());
         let mut history = History::of(claim);
         if let Some(record) = record {
             history = history.corrected_by(record);
         }
-        history.0.extend(self.since(name, created));
+        history.0.extend(self.since(name, stead_api::creation::of(claim)));
         history
     }
 

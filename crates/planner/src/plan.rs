@@ -230,8 +230,8 @@ pub fn plan<'a>(points: &[&'a Point], claims: &Claims, is_wanted: &dyn Fn(&str) 
 pub fn with_earlier_backup<'a>(points: &[&'a Point], claims: &Claims) -> BTreeSet<&'a str> {
     let mut found = BTreeSet::new();
     for point in points.iter().filter(|point| point.form == Form::Backup) {
-        for name in point.held.keys().chain(&point.listed) {
-            if !point.is_damaged_for(name) && claims.get(name).is_some_and(|claim| !claim.existed_at(point.time)) {
+        for name in point.held.keys().chain(point.listed.keys()) {
+            if !point.is_damaged_for(name) && claims.get(name).is_some_and(|claim| !claim.owns(point.saved(name))) {
                 found.insert(name.as_str());
             }
         }
@@ -248,7 +248,11 @@ struct Member<'a, 'c> {
 
 impl Member<'_, '_> {
     fn is_in(&self, point: &Point) -> bool {
-        point.held.contains_key(self.name) && (self.claim.existed_at(point.time) || self.claim.is_heir())
+        point.held.contains_key(self.name) && (self.owns(point) || self.claim.is_heir())
+    }
+
+    fn owns(&self, point: &Point) -> bool {
+        self.claim.owns(point.saved(self.name))
     }
 
     fn is_saved(&self) -> bool {
@@ -279,14 +283,14 @@ struct Flaws {
 
 impl Flaws {
     fn of(point: &Point, group: &[Member], together: &[&Member]) -> Flaws {
-        let gives_up = |member: &&Member| member.claim.gives_up(point.time);
+        let gives_up = |member: &&Member| member.claim.gives_up(point.saved(member.name));
         Flaws {
             is_damaged: group.iter().any(|member| point.is_damaged_for(member.name)),
             lacking_of_pod: group.iter().filter(|member| !member.is_in(point)).count(),
             has_failed_drill: point.has_failed_drill(),
             is_given_up: group.iter().any(|member| gives_up(&member)),
             is_rejected: group.iter().filter(gives_up).any(|member| member.claim.rejects(point.time)),
-            is_of_earlier_claim: group.iter().any(|member| member.is_in(point) && !member.claim.existed_at(point.time)),
+            is_of_earlier_claim: group.iter().any(|member| member.is_in(point) && !member.owns(point)),
             is_misdated: point.is_misdated,
             lacks_replicas: together.iter().any(|member| point.lacks(member.name)),
         }

@@ -10,7 +10,7 @@ use stead_kinds::stead::drill::{DrillPhase, DrillResult, DrillStatus};
 use stead_kinds::stead::set_backup::SetBackup;
 
 use crate::application;
-use crate::claims::Claims;
+use crate::claims::{Claims, SavedClaim};
 use crate::listing::Backup;
 use crate::selection::controller;
 use crate::target::Target;
@@ -41,8 +41,8 @@ pub struct Point {
     pub scope: Target,
     /// The claims whose data it has, by `NAMESPACE/NAME`.
     pub held: BTreeMap<String, Extent>,
-    /// The claims that the listing of its repository names. They are known before its record is read.
-    pub listed: BTreeSet<String>,
+    /// When each claim that its listing or its status names was created. That is known before its record is read.
+    pub listed: BTreeMap<String, Timestamp>,
     /// The claims of its scope that were in use, and whose data it does not have.
     pub lacking: BTreeSet<String>,
     /// Whether it was meant to have only one replica or one claim.
@@ -132,7 +132,7 @@ impl Point {
             id: backup.id.clone(),
             time: backup.time,
             scope: Target::parse(&backup.set, &backup.namespace).unwrap_or_default(),
-            listed: backup.claims.keys().cloned().collect(),
+            listed: backup.claims.clone(),
             drill: backup.drill,
             was_checked: backup.was_checked,
             damage: backup.damage.clone(),
@@ -173,6 +173,7 @@ impl Point {
                 Some(_) => Extent::Partial,
             };
             point.lacking.remove(&claim);
+            point.listed.extend(volume.created.map(|created| (claim.clone(), created)));
             point.held.insert(claim, extent);
         }
         Some(point)
@@ -233,6 +234,11 @@ impl Point {
     /// The key by which the newest comes first.
     pub fn age(&self) -> (bool, std::cmp::Reverse<Timestamp>) {
         (self.is_misdated, std::cmp::Reverse(self.time))
+    }
+
+    pub fn saved(&self, claim: &str) -> SavedClaim {
+        let created = self.listed.get(claim).copied().or_else(|| self.claims.get(claim)?.created);
+        SavedClaim { time: self.time, created }
     }
 
     pub fn is_backup_of_claim(&self) -> bool {

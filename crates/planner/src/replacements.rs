@@ -52,7 +52,7 @@ impl Beginning {
 
 /// [`Claim::is_emptied`] for the object of a claim.
 pub fn is_emptied(claim: &Value) -> bool {
-    let created = claim["metadata"]["creationTimestamp"].as_str().and_then(|text| text.parse().ok());
+    let created = stead_api::creation::of(claim);
     Claim { created, beginning: Beginning::of(claim), history: History::of(claim), ..Claim::default() }.is_emptied()
 }
 

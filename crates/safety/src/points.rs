@@ -110,7 +110,11 @@ fn of_cluster(objects: &Snapshot, namespace: &str, places: &Places) -> Vec<Point
             Extent::Whole
         };
         let last = last_ones.entry(time).or_insert_with(|| Point { time, place: Place::Unwatched, ..Point::default() });
-        for point in scheduled.iter_mut().filter(|point| point.time <= time).chain([last]) {
+        // These times have whole seconds, so an earlier backup in the claim's first second may be from before it.
+        let has_claim = |point: &Point| {
+            point.time == time || point.time < time && Some(point.time) != claim.meta.creation_timestamp
+        };
+        for point in scheduled.iter_mut().filter(|point| has_claim(point)).chain([last]) {
             point.held.insert(name_of(&claim.key), extent);
         }
     }

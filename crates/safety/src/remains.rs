@@ -13,7 +13,7 @@ use stead_control::retained_backup;
 use stead_kinds::statefulset::EMPTIED;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupStatus, RetainedRecord};
-use stead_planner::claims::{key_of, name_of};
+use stead_planner::claims::{SavedClaim, key_of, name_of};
 use stead_planner::target::Target;
 use stead_store::Snapshot;
 use stead_transfer::repository::identity;
@@ -33,18 +33,13 @@ pub struct Remains {
 /// The latest data from before a time.
 #[derive(Debug)]
 struct Generation {
+    /// When the first of the next claims was created.
+    end: Timestamp,
     /// Later backups may be from between the deletion and the new claim, and have neither.
-    last_backup: Option<Saved>,
+    last_backup: Option<SavedClaim>,
     /// The last one of each claim, without those that the adoption of another brings along.
     retained: Vec<Retained>,
     is_all_retained: bool,
-}
-
-/// A claim in a backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Saved {
-    time: Timestamp,
-    claim_created: Option<Timestamp>,
 }
 
 /// The volume of a deleted claim.
@@ -65,7 +60,7 @@ impl Retained {
         let value = object.value();
         Some(Retained {
             since: volume::adopting_claim(&value).map(|_| Timestamp::MAX).or(volume::retained_since(&value))?,
-            created: object.meta.creation_timestamp,
+            created: object.meta.created(),
             volume: object.key.name.to_string(),
             claim: name_of(&volume::claim_of(object)?),
             made_at: volume::made_for_claim_at(&value),
@@ -73,8 +68,9 @@ impl Retained {
         })
     }
 
+    /// The time of its release has whole seconds.
     fn was_in_use_at(&self, time: Timestamp) -> bool {
-        self.created <= Some(time) && time < self.since
+        self.created <= Some(time) && time.as_second() <= self.since.as_second()
     }
 }
 
@@ -84,14 +80,15 @@ impl Remains {
         let claims = &pods.concat();
         let (emptied, with_data): (Vec<Retained>, Vec<Retained>) =
             retained_volumes(objects, claims).into_iter().partition(|one| one.has_started_empty);
+        let replaced_at = claims.iter().filter_map(|claim| objects.get(&key_of(claim))?.meta.created()).min();
         let generation_before = |end: Timestamp| {
             let last_backup = |claim: &str| {
-                let created = objects.get(&key_of(claim))?.meta.creation_timestamp?;
                 let is_empty = |time| emptied.iter().any(|one| one.claim == claim && one.was_in_use_at(time));
-                backups.before(claim, created.min(end)).find(|saved| !is_empty(saved.time))
+                backups.before(objects.get(&key_of(claim))?).find(|saved| saved.time < end && !is_empty(saved.time))
             };
-            let volumes = Vec::from_iter(with_data.iter().filter(|one| one.since <= end && one.made_at != Some(end)));
+            let volumes = Vec::from_iter(with_data.iter().filter(|one| one.since <= end && one.made_at < Some(end)));
             let mut generation = Generation {
+                end: end.min(replaced_at.unwrap_or(end)),
                 last_backup: claims.iter().filter_map(|claim| last_backup(claim)).min(),
                 retained: Vec::new(),
                 is_all_retained: true,
@@ -119,7 +116,7 @@ impl Remains {
         let mut way_back = self.last.way_back(application, has_other_replicas);
         if let Some((time, earlier)) = &self.earlier {
             way_back = format!(
-                "the claim before this one was made anew too, at {time}. If that one had your data, {way_back}. If it \
+                "the claim before this one was made anew too, at {time:.0}. If that one had your data, {way_back}. If it \
                  had stayed empty, {}",
                 earlier.way_back(application, has_other_replicas)
             );
@@ -139,7 +136,7 @@ impl Generation {
         if self.are_volumes_best() {
             self.retained.iter().filter_map(|one| one.made_at).max()
         } else {
-            self.last_backup?.claim_created
+            self.last_backup?.created
         }
     }
 
@@ -168,8 +165,10 @@ impl Generation {
             return self.adoptions();
         }
         let application = application.arguments();
-        let mut way_back = if let Some(Saved { time, .. }) = self.last_backup {
-            let end = Timestamp::from_second(time.as_second() + 1).unwrap_or(time);
+        let mut way_back = if let Some(SavedClaim { time, .. }) = self.last_backup {
+            let next_second = Timestamp::from_second(time.as_second() + 1).unwrap_or(time);
+            // The next claim may have a backup within that second.
+            let end = if time < self.end { next_second.min(self.end) } else { next_second };
             let who = if has_other_replicas { "all replicas" } else { "it" };
             format!("`stead restore {application} --before {end}` takes {who} back to its last backup")
         } else {
@@ -200,7 +199,7 @@ fn retained_volumes(objects: &Snapshot, claims: &[&str]) -> Vec<Retained> {
 
 /// The times of the backups with each claim, by `NAMESPACE/NAME`.
 #[derive(Default)]
-pub struct BackupTimes(BTreeMap<String, BTreeMap<Timestamp, Saved>>);
+pub struct BackupTimes(BTreeMap<String, BTreeMap<Timestamp, SavedClaim>>);
 
 impl BackupTimes {
     pub fn of(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> BackupTimes {
@@ -221,7 +220,7 @@ impl BackupTimes {
         let lineage = own.lineage(&listed);
         for backup in listed.into_iter().filter(|backup| backup.damage.is_none() && lineage.contains(&backup.id)) {
             for (claim, created) in &backup.claims {
-                times.add(claim.clone(), Saved { time: backup.time, claim_created: Some(*created) });
+                times.add(claim.clone(), SavedClaim { time: backup.time, created: Some(*created) });
             }
         }
         times
@@ -230,21 +229,23 @@ impl BackupTimes {
     fn add_local(&mut self, namespace: &str, status: &BackupStatus) {
         let Some(time) = status.time() else { return };
         for volume in &status.volumes {
-            self.add(format!("{namespace}/{}", volume.claim), Saved { time, claim_created: volume.created });
+            self.add(format!("{namespace}/{}", volume.claim), SavedClaim { time, created: volume.created });
         }
     }
 
-    fn add(&mut self, claim: String, saved: Saved) {
+    fn add(&mut self, claim: String, saved: SavedClaim) {
         self.0.entry(claim).or_default().insert(saved.time, saved);
     }
 
     /// The last one that has an earlier claim with this name.
     pub fn last_before(&self, claim: &Object) -> Option<Timestamp> {
-        self.before(&name_of(&claim.key), claim.meta.creation_timestamp?).next().map(|saved| saved.time)
+        self.before(claim).next().map(|saved| saved.time)
     }
 
-    /// The last one first.
-    fn before(&self, claim: &str, time: Timestamp) -> impl Iterator<Item = Saved> {
-        self.0.get(claim).into_iter().flat_map(move |times| times.range(..time).rev().map(|(_, saved)| *saved))
+    /// Those that have an earlier claim with this name, the last one first.
+    fn before(&self, claim: &Object) -> impl Iterator<Item = SavedClaim> {
+        let created = claim.meta.created();
+        let all = self.0.get(&name_of(&claim.key)).into_iter().flat_map(|times| times.values().rev().copied());
+        all.filter(move |saved| created.is_some_and(|created| saved.precedes(created)))
     }
 }

@@ -37,8 +37,8 @@ impl Question {
         let names = self.named_claims().join(", ");
         let since = self.since;
         match self.claims.len() {
-            1 => format!("claim {names} was made anew at {since}, and may lack the data of the deleted one"),
-            _ => format!("claims {names} were made anew at {since}, and may lack the data of the deleted ones"),
+            1 => format!("claim {names} was made anew at {since:.0}, and may lack the data of the deleted one"),
+            _ => format!("claims {names} were made anew at {since:.0}, and may lack the data of the deleted ones"),
         }
     }
 
@@ -75,7 +75,7 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
     // Finding the applications of a namespace costs more than this look at its claims.
     for claim in objects.list(CLAIM, namespace) {
         let origin = claim.meta.annotation(RESTORED).and_then(|text| History::parse(text).origin());
-        let is_heir = origin.is_some_and(|origin| Some(origin) < claim.meta.creation_timestamp);
+        let is_heir = origin.is_some_and(|origin| Some(origin) < claim.meta.created());
         let is_answered = is_heir || claim.meta.annotation(MAY_START_EMPTY) == Some("true");
         if !is_answered && (claim.meta.annotation(EMPTIED).is_some() || has_earlier_backup(claim)) {
             namespaces.insert(&*claim.key.namespace);

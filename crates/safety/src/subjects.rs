@@ -10,7 +10,7 @@ use stead_kinds::persistentvolume::is_reserved_for;
 use stead_kinds::stead::drill::DrillPhase;
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, SetBackup};
 use stead_planner::application;
-use stead_planner::claims::{KINDS, claims_in, name_of};
+use stead_planner::claims::{KINDS, SavedClaim, claims_in, name_of};
 use stead_planner::target::{self, Target};
 use stead_store::Snapshot;
 
@@ -74,12 +74,13 @@ fn of_namespace(
         scopes.filter_map(|scope| backups.get(scope)).flatten().copied().collect()
     };
     // The drill of a namespace tries all claims that it had by then.
-    let drills_of = |role: &stead_planner::claims::Claim| {
+    let drills_of = |claim: &str, role: &stead_planner::claims::Claim| {
         let mut all = backups_of(role);
         for &backup in backups.get(&Target::namespace(namespace)).into_iter().flatten() {
             let tried =
                 BackupStatus::of(backup).drill.backup.and_then(|name| objects.find(SET_BACKUP, namespace, &name));
-            if tried.and_then(|tried| BackupStatus::of(tried).time()).is_some_and(|time| role.existed_at(time)) {
+            let saved = tried.and_then(|tried| SavedClaim::in_backup(&BackupStatus::of(tried), claim));
+            if saved.is_some_and(|saved| role.owns(saved)) {
                 all.push(backup);
             }
         }
@@ -122,7 +123,7 @@ fn of_namespace(
             if !role.is_spare && ![target::SET, target::CLAIM].contains(&role.application.kind.as_str()) {
                 own = backups_of(role);
                 subject.application = Some(role.whole().to_string());
-                add_drills(&mut subject, &drills_of(role));
+                add_drills(&mut subject, &drills_of(&claim.key.name, role));
             }
             subject.steps.extend(steps::of_lone_claim(objects, places, &subject, claim, &facts, role.whole(), &own));
             others.push(subject);
@@ -132,7 +133,7 @@ fn of_namespace(
         let role = &claims[&format!("{namespace}/{}", set.claims[0].name)];
         let own = backups_of(role);
         sum_up(set);
-        add_drills(set, &drills_of(role));
+        add_drills(set, &drills_of(&set.claims[0].name, role));
         let first = steps::of_set(objects, places, set, &own);
         set.steps.splice(..0, first);
     }

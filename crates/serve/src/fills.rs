@@ -169,7 +169,7 @@ fn record(server: &Server, readings: &BTreeMap<String, Reading>) -> Vec<(Arc<Obj
             };
             let mut state = server.fills.state();
             // The measurement may be of an earlier claim of that name.
-            if claim.meta.creation_timestamp > Some(fill.time) {
+            if claim.meta.created() > Some(fill.time) {
                 continue;
             }
             let tracked = state.claims.entry(claim.meta.uid.clone()).or_default();

@@ -3,6 +3,7 @@
 //! A local SetBackup, and one of an earlier release, has only parts of its objects. What is made of those parts has no
 //! uid, and never takes the place of a whole object.
 
+use stead_api::time::rfc3339;
 use stead_api::{Key, KindName, intern};
 use stead_control::configuration;
 use stead_control::facts::list;
@@ -169,7 +170,7 @@ impl Saved {
         let key = Key::new(CLAIM, namespace, &copied.claim);
         // The objects were read a moment after the data, so the claim may be gone or another.
         let is_known = self.objects.get(&key).is_some_and(|claim| {
-            claim["metadata"]["creationTimestamp"] == json!(copied.created)
+            claim["metadata"]["creationTimestamp"] == json!(copied.created.map(rfc3339))
                 && self.objects.contains_key(&volume_key(claim))
         });
         if !is_known {
@@ -205,6 +206,9 @@ fn claim_from_parts(key: &Key, status: &BackupStatus, copied: &CopiedClaim) -> V
         put(&mut claim["spec"], field, like["spec"].get(field).cloned());
     }
     put(&mut claim["metadata"], "annotations", like["metadata"].get("annotations").cloned());
+    if let Some(history) = &copied.restored_data {
+        claim["metadata"]["annotations"][RESTORED] = json!(history);
+    }
     for labels in [&like["metadata"]["labels"], &status.set_spec()["selector"]["matchLabels"]] {
         for (name, value) in labels.as_object().into_iter().flatten() {
             claim["metadata"]["labels"][name.as_str()] = value.clone();

@@ -14,9 +14,6 @@ use crate::facts::owner::OwnerId;
 /// The node with the data of a content.
 pub const MANAGED_BY: &str = "snapshot.storage.kubernetes.io/managed-by";
 
-/// A label on claims: the uid of their last SetBackup, by which its group selects them.
-pub const LAST_BACKUP_UID: &str = "stead.local/backup";
-
 /// On a backup: the name of its schedule.
 pub const SCHEDULE: &str = "stead.local/schedule";
 

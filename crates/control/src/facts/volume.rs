@@ -101,9 +101,9 @@ pub fn is_one_accident(one: Timestamp, other: Timestamp) -> bool {
 
 /// When a volume was provisioned, if that was for the claim that it has or has last had. Nobody has chosen its data.
 pub fn made_for_claim_at(volume: &Value) -> Option<Timestamp> {
-    let metadata = &volume["metadata"];
-    let is_named_after_claim = metadata["name"].as_str()?.contains(volume["spec"]["claimRef"]["uid"].as_str()?);
-    metadata["creationTimestamp"].as_str().filter(|_| is_named_after_claim)?.parse().ok()
+    let is_named_after_claim =
+        volume["metadata"]["name"].as_str()?.contains(volume["spec"]["claimRef"]["uid"].as_str()?);
+    stead_api::creation::of(volume).filter(|_| is_named_after_claim)
 }
 
 /// The claim for which an adoption has reserved a volume that is not bound yet.

@@ -138,7 +138,7 @@ fn a_plan_names_the_claims_that_may_be_empty_while_an_older_backup_has_their_dat
     let points = [point(1, ALL), Point { drill: Some(DrillResult::Failed), ..point(6, ALL) }];
     assert_eq!(replacements(&points, &all, ALL), ["data-0"]);
     assert!(replacements(&points, &all, "data-1").is_empty());
-    let unread = Point { time: at(1), listed: ["data-0".into()].into(), ..Point::default() };
+    let unread = Point { time: at(1), listed: [("data-0".into(), at(0))].into(), ..Point::default() };
     assert_eq!(replacements(&[unread, point(6, ALL)], &all, ALL), ["data-0"]);
     all.get_mut("data-0").unwrap().beginning = replacements::Beginning::Emptied;
     assert!(replacements(&points[1..], &all, ALL).is_empty(), "there is nothing to choose");
@@ -146,6 +146,32 @@ fn a_plan_names_the_claims_that_may_be_empty_while_an_older_backup_has_their_dat
     assert_eq!(replacements(&points, &all, ALL), ["data-0"]);
     all.get_mut("data-0").unwrap().beginning = replacements::Beginning::AcceptedAt(at(5));
     assert!(replacements(&points, &all, ALL).is_empty());
+}
+
+#[test]
+fn a_backup_in_the_second_of_a_replacement_belongs_to_the_claim_that_it_has() {
+    let ms = |millisecond| Timestamp::from_millisecond(millisecond).unwrap();
+    let backup = |time, created: Option<i64>| Point {
+        time: ms(time),
+        listed: created.map(|created| ("data-0".into(), ms(created))).into_iter().collect(),
+        ..point(0, ALL)
+    };
+    let may_be_empty = |created, history: History, first: Point| {
+        let mut one = claims("db", "data-0");
+        one.insert("data-0".into(), Claim { created: Some(ms(created)), history, ..one["data-0"].clone() });
+        !plan(&[&first, &backup(9000, Some(created))], &one, &|_| true).replacements.is_empty()
+    };
+    let none = History::default;
+    assert!(may_be_empty(5600, none(), backup(5300, None)));
+    assert!(may_be_empty(5600, none(), backup(5300, Some(5100))), "both claims are of that second");
+    assert!(may_be_empty(5000, none(), backup(5300, Some(1000))), "an earlier release has created the claim");
+    assert!(may_be_empty(5600, none(), backup(7300, Some(1000))), "the node's clock was ahead");
+    assert!(!may_be_empty(5600, none(), backup(5300, Some(5600))), "the node's clock was behind");
+    assert!(!may_be_empty(5600, none(), backup(5900, Some(5000))), "an earlier release has taken the backup");
+    assert!(!may_be_empty(5600, none(), backup(5000, None)), "a volume has noted only the second");
+    let restored = |to| none().with(Restore { to: ms(to), at: ms(8000), left: None });
+    assert!(!may_be_empty(5600, restored(5300), backup(5300, Some(1000))));
+    assert!(may_be_empty(5600, restored(5900), backup(5300, Some(1000))), "it has gone back to its own backup");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use stead_kinds::persistentvolumeclaim::{ACCEPTED_AT, MAY_START_EMPTY};
 use stead_kinds::statefulset::EMPTIED;
 use stead_planner::clusters::Identity;
+use stead_planner::history::RESTORED;
 use stead_planner::listing::Backup;
 
 use super::*;
@@ -84,6 +85,24 @@ fn a_repository_shows_a_reinstallation_only_by_the_backups_of_this_cluster() {
     );
     assert_eq!(with_backup("", 300), "");
     assert_eq!(with_backup("stranger", 100), "");
+}
+
+#[test]
+fn a_claim_that_is_made_anew_in_the_second_of_its_only_backup_is_in_question() {
+    let ms = |millisecond| Timestamp::from_millisecond(millisecond).unwrap();
+    let advice = |uid: &str, history: Option<String>| {
+        let world = &mut world();
+        let metadata = json!({"uid": uid, "creationTimestamp": at(200), "annotations": {RESTORED: history}});
+        change(world, CLAIM, "data-db-1", json!({"metadata": metadata}));
+        back_up(world, "only", 200, None);
+        let status = json!({"dataTime": ms(200_300), "volumes": [{"claim": "data-db-1", "created": at(1)}]});
+        change(world, SET_BACKUP, "only", json!({"status": status}));
+        advice(world, &Sightings::new()).concat()
+    };
+    let dated = "00000000-0000-8600-8000-000000000000";
+    assert!(advice(dated, None).contains("--before 1970-01-01T00:03:20.6Z`"), "{}", advice(dated, None));
+    assert!(advice("of-an-earlier-release", None).contains("--before 1970-01-01T00:03:21Z`"));
+    assert_eq!(advice(dated, Some(format!("{} at {}", ms(200_300), at(300)))), "");
 }
 
 #[test]

@@ -169,7 +169,9 @@ impl Run {
         let live = claims_in(&stead_planner::application::in_namespace(&objects, "default", KINDS));
         let claim = live.get(names[0]).filter(|_| self.world.runner.jobs.is_empty())?;
         let mut points = self.points();
-        points.retain(|point| names.iter().all(|name| point.held.contains_key(*name)) && claim.existed_at(point.time));
+        points.retain(|point| {
+            names.iter().all(|name| point.held.contains_key(*name)) && claim.owns(point.saved(names[0]))
+        });
         let oldest =
             points.iter().filter(|point| !claim.history.gives_up(point.time)).min_by_key(|point| point.time)?;
         let chosen = plan(&[oldest], &live, &|name| names.contains(&name));

@@ -192,7 +192,7 @@ fn own_claims(catalog: &Catalog) -> BTreeSet<(&String, jiff::Timestamp)> {
     for entry in &catalog.entries {
         for (name, created) in saved_claims(entry) {
             let Some(live) = catalog.live.get(name) else { continue };
-            if live.created == Some(created) || live.existed_at(entry.point.time) {
+            if live.owns(entry.point.saved(name)) {
                 own.insert((name, created));
             }
         }

@@ -2,11 +2,6 @@
 
 use crate::cluster::Cluster;
 
-/// Leaves a whole second empty, because the planner compares a backup with a claim's inherited data in whole seconds.
-pub fn await_next_second(cluster: &Cluster) {
-    cluster.eventually(&format!("[ $(date +%s) -gt {} ]", jiff::Timestamp::now().as_second() + 1));
-}
-
 /// Runs a command that demands the id of its plan, and returns the plan. Its last line is the command with that id.
 #[track_caller]
 pub fn refused(cluster: &Cluster, command: &str) -> String {

@@ -1,7 +1,7 @@
 //! Which backups count for a claim that was made anew, and has got the data of an earlier one.
 
 use crate::cluster::Cluster;
-use crate::plans::{agree, await_next_second};
+use crate::plans::agree;
 use crate::volume_identity::{runs_with, with_database};
 
 /// Deletes the claim, and has the set start on an empty one.
@@ -74,7 +74,6 @@ fn an_adopted_volume_goes_back_to_its_local_backup() {
         .kubectl(&format!(r#"patch pv {first} -p '{{"spec": {{"persistentVolumeReclaimPolicy": "Retain"}}}}'"#))
         .ok();
     cluster.stead("backup sts/db").ok();
-    await_next_second(cluster);
     empty_database(cluster);
     cluster.stead("backup sts/db").ok();
     assert_eq!(cluster.stead("backups sts/db").ok().matches("of an earlier claim").count(), 1);
@@ -85,11 +84,26 @@ fn an_adopted_volume_goes_back_to_its_local_backup() {
 }
 
 #[test]
+fn the_local_backup_of_a_restored_claim_is_not_doubted_after_the_claim_is_gone() {
+    let cluster = &with_database("local-heir");
+    cluster.sh("RESTIC_PASSWORD=x stead repository add disk local:$PWD/restic --data-dir data").ok();
+    cluster.stead("backup sts/db --to disk").ok();
+    let lose_and_restore = |day: &str| {
+        cluster.kubectl("delete sts/db pvc/data-db-0").ok();
+        cluster.stead("restore sts/db --yes").ok();
+        cluster.eventually(&format!("kubectl exec db-0 -- grep {day} /data/day"));
+    };
+    lose_and_restore("monday");
+    cluster.sh("kubectl exec db-0 -- sh -c 'echo tuesday > /data/day'").ok();
+    cluster.stead("backup sts/db").ok();
+    lose_and_restore("tuesday");
+}
+
+#[test]
 fn a_recovery_prefers_the_data_before_a_restored_local_backup_to_an_empty_claim() {
     let cluster = &with_database("heir");
     cluster.sh("RESTIC_PASSWORD=x stead repository add disk local:$PWD/restic --data-dir data").ok();
     cluster.stead("backup --to disk").ok();
-    await_next_second(cluster);
     cluster.sh("kubectl exec db-0 -- sh -c 'echo tuesday > /data/day'").ok();
     cluster.stead("backup sts/db").ok();
     let local = cluster.value("setbackups", "{.items[0].metadata.name}");

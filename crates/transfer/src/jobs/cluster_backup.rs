@@ -198,7 +198,7 @@ fn lasting_claim(objects: &Snapshot, volume: &Volume) -> Option<(String, jiff::T
     if !is_reserved_for(object, claim) || claim.meta.controller().is_some_and(|owner| owner.kind == "Pod") {
         return None;
     }
-    Some((stead_planner::claims::name_of(&claim.key), claim.meta.creation_timestamp?))
+    Some((stead_planner::claims::name_of(&claim.key), claim.meta.created()?))
 }
 
 fn is_missed(objects: &Snapshot, volume: &Volume) -> bool {

@@ -73,7 +73,7 @@ impl Catalog {
             }
         }
         self.histories().add_to(&mut claims);
-        // The owner may have answered since the backup, and a local backup has no annotations.
+        // The owner may have answered since the backup, and a local backup does not record answers.
         for (name, claim) in &mut claims {
             if let Some(live) = self.live.get(name).filter(|live| live.created == claim.created) {
                 claim.beginning = live.beginning;

@@ -144,7 +144,7 @@ impl Catalog {
         }
         // A snapshot tells nothing of its application, and alone brings a deleted claim back only if that is named.
         if let Some(live) = self.live.get(&claim) {
-            let created = if live.existed_at(point.time) { live.created } else { None };
+            let created = if live.owns(point.saved(&claim)) { live.created } else { None };
             point.claims.insert(claim.clone(), stead_planner::claims::Claim { created, ..live.clone() });
         } else if self.query.target.kind == target::CLAIM {
             point.claims = claims_in(&saved.objects);

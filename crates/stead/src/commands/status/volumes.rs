@@ -15,7 +15,7 @@ use stead_kinds::persistentvolume::moves::{FOLLOW_POD, Move, Phase};
 use stead_kinds::persistentvolume::replicas::DETAILS;
 use stead_kinds::stead::Phase as BackupPhase;
 use stead_kinds::stead::set_backup::BackupStatus;
-use stead_planner::claims::Claim;
+use stead_planner::claims::{Claim, SavedClaim};
 use stead_planner::history::History;
 
 const CLAIMS_NAMED_MAX: usize = 10;
@@ -109,8 +109,8 @@ impl Volume {
             Some("true") => "follows its pod",
             _ => WAITS,
         };
-        let created = claim["metadata"]["creationTimestamp"].as_str().and_then(|time| time.parse().ok());
-        let lifetime = Claim { created, history: History::of(claim), ..Claim::default() };
+        let lifetime =
+            Claim { created: stead_api::creation::of(claim), history: History::of(claim), ..Claim::default() };
         let is_given_up = |time: Timestamp| lifetime.history.gives_up(time);
         Some(Volume {
             namespace: text(&claim["metadata"]["namespace"])?,
@@ -143,9 +143,10 @@ impl Volume {
     /// cluster. Backups of an earlier claim with its name, and of data that the claim has given up, do not count.
     pub fn note_backups(&mut self, complete: &BTreeMap<String, Vec<BackupStatus>>) {
         let own = complete.get(&self.namespace).into_iter().flatten();
-        let times = own.filter(|one| one.volume_of(&self.claim).is_some()).filter_map(|one| one.time());
-        let is_own = |time: &Timestamp| self.lifetime.existed_at(*time) && !self.lifetime.gives_up(*time);
-        let newest = times.filter(is_own).max().map(|time| format!("{time:.0}"));
+        let with_claim = own.filter(|one| one.volume_of(&self.claim).is_some());
+        let saved = with_claim.filter_map(|one| SavedClaim::in_backup(one, &self.claim));
+        let counts = |saved: &SavedClaim| self.lifetime.owns(*saved) && !self.lifetime.gives_up(*saved);
+        let newest = saved.filter(counts).max().map(|saved| format!("{:.0}", saved.time));
         self.last_backup = self.last_backup.take().max(newest);
     }
 }

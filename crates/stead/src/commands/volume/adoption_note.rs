@@ -68,7 +68,7 @@ pub fn inherited_history(client: Client, claim: &Key, chosen: &Data, chosen_volu
     let Some(predecessor) = client.object(claim)? else { return Ok(History::default()) };
     let volume = client.object(&volume_key(&predecessor))?.unwrap_or_default();
     let history = History::of(&predecessor);
-    let created = predecessor["metadata"]["creationTimestamp"].as_str().and_then(|text| text.parse().ok());
+    let created = stead_api::creation::of(&predecessor);
     let mut to = history.last_with(&chosen.token).or(time_found_earlier(claim, &history, chosen_volume));
     if to.is_none() {
         // The predecessor is that of restored objects, and the claim has had this data since.

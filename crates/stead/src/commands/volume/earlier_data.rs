@@ -37,7 +37,7 @@ pub fn warn(client: Client, volume: &Value) -> Result<()> {
         return Ok(());
     };
     complain!(
-        "stead: {name} was made at {made_at} in the place of an earlier volume, and may lack its data. If it had \
+        "stead: {name} was made at {made_at:.0} in the place of an earlier volume, and may lack its data. If it had \
          stayed empty, {way_back}"
     );
     Ok(())
@@ -66,7 +66,7 @@ fn has_backup_before(client: Client, claim: &Key, time: Timestamp) -> bool {
     let is_earlier = |point: &Point| {
         point.form == Form::Backup
             && point.time < time
-            && (point.listed.contains(&name) || point.held.contains_key(&name))
+            && (point.listed.contains_key(&name) || point.held.contains_key(&name))
     };
     backups::open(query, None).is_ok_and(|catalog| catalog.entries.iter().any(|entry| is_earlier(&entry.point)))
 }

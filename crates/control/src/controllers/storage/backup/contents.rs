@@ -11,6 +11,7 @@ use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupStatus, CopiedClaim, LeftOut, SetBackup};
 use stead_planner::application;
 use stead_planner::claims::{claims_in, key_of, part_of};
+use stead_planner::history::RESTORED;
 use stead_planner::selection::uses_claim;
 
 use super::is_under_way;
@@ -125,7 +126,8 @@ fn is_about_to_vanish(view: &View, claim: &Object) -> bool {
 fn copied(claim: &Object, volume: &Object) -> CopiedClaim {
     CopiedClaim {
         claim: claim.key.name.to_string(),
-        created: claim.meta.creation_timestamp,
+        created: claim.meta.created(),
+        restored_data: claim.meta.annotation(RESTORED).map(str::to_owned),
         size: matching::capacity(volume).to_string(),
         spec: claim.value().get("spec").cloned(),
         ..CopiedClaim::default()

@@ -14,10 +14,11 @@ use stead_kinds::stead::set_backup::{BackupStatus, CopiedClaim, SetBackup};
 
 use crate::controllers::storage::volume::{directory, snapshot};
 use crate::facts;
-use crate::facts::backup::LAST_BACKUP_UID;
 use crate::facts::names::{CLAIM, GROUP_SNAPSHOT, SNAPSHOT};
 use crate::plan::{Plan, View, lookup};
 
+/// On claims: the uid of their last backup, by which its group selects them.
+const LABEL: &str = "stead.local/backup";
 /// A snapshot that nobody takes must not leave the pods between their hooks for ever.
 const SECONDS_MAX: i64 = 6 * 3600;
 const REFUSAL_CHECK_SECONDS: i64 = 2;
@@ -98,15 +99,15 @@ fn take_group<'a>(
     let uid = &*backup.meta.uid;
     let name = format!("backup-{}", backup.meta.uid);
     let Some(group) = view.get(GROUP_SNAPSHOT, &backup.key.namespace, &name) else {
-        for claim in claims.iter().filter(|claim| claim.meta.label(LAST_BACKUP_UID) != Some(uid)) {
+        for claim in claims.iter().filter(|claim| claim.meta.label(LABEL) != Some(uid)) {
             let mut value = claim.value();
-            value["metadata"]["labels"][LAST_BACKUP_UID] = json!(uid);
+            value["metadata"]["labels"][LABEL] = json!(uid);
             plan.update(CLAIM, value);
         }
         plan.create(
             GROUP_SNAPSHOT,
             json!({"apiVersion": "groupsnapshot.storage.k8s.io/v1", "kind": "VolumeGroupSnapshot",
-            "metadata": metadata(backup, &name), "spec": {"source": {"selector": {"matchLabels": {LAST_BACKUP_UID: uid}}}}}),
+            "metadata": metadata(backup, &name), "spec": {"source": {"selector": {"matchLabels": {LABEL: uid}}}}}),
         );
         return Ok(None);
     };
@@ -120,7 +121,7 @@ fn take_group<'a>(
     }
     if members.iter().filter(|member| snapshot::bound_content(view, member).is_some()).count() < claims.len() {
         if is_ready {
-            return Err(format!("a claim has lost the label {LAST_BACKUP_UID} before its snapshot was taken"));
+            return Err(format!("a claim has lost the label {LABEL} before its snapshot was taken"));
         }
         plan.wake(facts::after(view.now, REFUSAL_CHECK_SECONDS));
         members.iter().chain([&group]).find_map(|one| refusal(view, one)).map_or(Ok(()), Err)?;

@@ -2,21 +2,17 @@
 
 use std::sync::Arc;
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use stead_api::Object;
 use stead_apiserver::admission::default_storage_class;
 use stead_json::{Value, json};
-use stead_kinds::persistentvolume::directory::LAST_BACKUP;
 use stead_kinds::persistentvolume::disks::Share;
-use stead_kinds::stead::set_backup::BackupStatus;
 
 use super::disk_room::{self, Demand};
 use super::{directory, nfs, provision};
 use crate::controllers::storage::volume::search::{find_volume, promised, reserved};
-use crate::facts::backup::LAST_BACKUP_UID;
 use crate::facts::matching::{self, BIND_COMPLETED, BOUND_BY_CONTROLLER};
-use crate::facts::names::{CLAIM, DIRECTORY_PROVISIONER, SET_BACKUP, STORAGE_CLASS, VOLUME};
+use crate::facts::names::{CLAIM, DIRECTORY_PROVISIONER, STORAGE_CLASS, VOLUME};
 use crate::facts::state::SELECTED_NODE;
 use crate::facts::volume::{class_name, selected_node, volume_name};
 use crate::facts::{self, finalizers};
@@ -34,7 +30,14 @@ pub fn reconcile(view: &View, claim: &Arc<Object>) -> Plan {
     let mut plan = Plan::none();
     if claim.meta.is_deleting() {
         if finalizers::has(claim, PROTECTION) && !is_in_use(view, claim) {
-            release(view, claim, &mut plan);
+            match waiting_clone(view, claim) {
+                Some(clone) => {
+                    let message =
+                        format!("it stays until its clone {} is made for a first pod, or is deleted", clone.key.name);
+                    tell_once(view, claim, Note::normal(&claim.key, "WaitForClone", message), &mut plan);
+                }
+                None => plan.update(CLAIM, finalizers::without(claim, PROTECTION)),
+            }
         } else if matching::is_bound(claim) && view.get(VOLUME, "", &volume_name(claim).unwrap_or_default()).is_none() {
             keep(view, claim, &mut plan);
         }
@@ -50,32 +53,6 @@ pub fn reconcile(view: &View, claim: &Arc<Object>) -> Plan {
         bind(view, claim, &mut plan)
     }
     plan
-}
-
-/// Removes the protection of a deleted claim that no pod uses, unless the claim has to wait.
-fn release(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
-    if let Some(clone) = waiting_clone(view, claim) {
-        let message = format!("it stays until its clone {} is made for a first pod, or is deleted", clone.key.name);
-        tell_once(view, claim, Note::normal(&claim.key, "WaitForClone", message), plan);
-    } else if last_backup(view, claim).is_some_and(|time| time.as_second() == view.now.as_second()) {
-        // Creation times have whole seconds, so that backup would count for a new claim created in this second.
-        plan.wake(facts::after(facts::whole_seconds(view.now), 1));
-    } else {
-        plan.update(CLAIM, finalizers::without(claim, PROTECTION));
-    }
-}
-
-/// The time of a deleted claim's last backup. Only claims of Stead's own directories are labelled with their SetBackup.
-fn last_backup(view: &View, claim: &Object) -> Option<Timestamp> {
-    let volume = directory::volume_of(view, claim);
-    let of_cluster = volume.and_then(|volume| volume.meta.annotation(LAST_BACKUP)?.parse().ok());
-    let Some(uid) = claim.meta.label(LAST_BACKUP_UID) else { return of_cluster };
-    let of_application = match view.list(SET_BACKUP, &claim.key.namespace).find(|backup| *backup.meta.uid == *uid) {
-        Some(backup) => BackupStatus::of(backup).time(),
-        // A backup's data can outlast its SetBackup, as when the namespace is deleted. Assume it was just taken.
-        None => claim.meta.deletion_timestamp(),
-    };
-    of_cluster.max(of_application)
 }
 
 /// A clone that has no volume yet. From then on, that volume keeps the directory of the source. Other provisioners

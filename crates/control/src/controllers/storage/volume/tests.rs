@@ -232,26 +232,6 @@ fn a_released_volume_is_kept_or_deleted_v11() {
 }
 
 #[test]
-fn a_deleted_claim_outlasts_the_second_of_its_last_backup() {
-    let at = |seconds| jiff::Timestamp::from_second(crate::fixture::NOW + seconds).unwrap();
-    let stays = |claim: &str, volume: &str, backup: &str| {
-        let world = World::of(&format!("{PVC} deleting {claim} {BOUND_CLAIM}\npv disk {volume} {BOUND}\n{backup}"));
-        let plan = show(&world, &(CONTROLLER.reconcile)(&world.view(), &Key::new(CLAIM, "default", "data")));
-        assert!(plan == "wake in 1 s\n" || plan.contains(r#""finalizers":null"#), "{plan}");
-        plan.starts_with("wake")
-    };
-    let label = "label=stead.local/backup:last";
-    for (seconds, is_this_second) in [(-1, false), (0, true), (3600, false)] {
-        let time = at(seconds);
-        let backup = format!(r#"setbackup one uid=last {{"status":{{"dataTime":"{time}"}}}}"#);
-        assert_eq!(stays(label, "", &backup), is_this_second);
-        assert_eq!(stays("", &format!("annotation=stead.local/last-backup:{time}"), ""), is_this_second);
-    }
-    assert!(stays(label, "", ""), "the backup was deleted with its namespace");
-    assert!(!stays("", "", ""));
-}
-
-#[test]
 fn protection_ends_with_the_last_user_v13() {
     let pod = r#"pod web-0 node=n {"spec":{"volumes":[{"name":"data","persistentVolumeClaim":{"claimName":"data"}}]}}"#;
     check(&format!("{PVC} deleting\n {pod}"), "pvc/data", expect![""]);
