@@ -1,9 +1,9 @@
 //! The creation time of an object in milliseconds.
 //!
-//! `creationTimestamp` has whole seconds, which cannot order a new claim against a backup of its predecessor. So the uid
-//! of some kinds has the milliseconds: nobody can change it, and clients see no new field. It is a UUID of version 8,
-//! whose layout RFC 9562 leaves to its maker, with `8` and three decimal digits as its third group. Its start stays
-//! random, because some CSI drivers name a volume by only that.
+//! `creationTimestamp` has whole seconds, which cannot order a new claim against a backup of its predecessor. So the
+//! uid of some kinds has the milliseconds: nobody can change it, and clients see no new field. It is a UUID of version
+//! 8, whose layout RFC 9562 leaves to its maker, with `8` and three decimal digits as its third group. Its start stays
+//! random, because a CSI provisioner may name a volume by only that (`--volume-name-uuid-length`).
 
 use std::ops::Range;
 

@@ -116,8 +116,8 @@ impl Remains {
         let mut way_back = self.last.way_back(application, has_other_replicas);
         if let Some((time, earlier)) = &self.earlier {
             way_back = format!(
-                "the claim before this one was made anew too, at {time:.0}. If that one had your data, {way_back}. If it \
-                 had stayed empty, {}",
+                "the claim before this one was made anew too, at {time:.0}. If that one had your data, {way_back}. \
+                 If it had stayed empty, {}",
                 earlier.way_back(application, has_other_replicas)
             );
         }

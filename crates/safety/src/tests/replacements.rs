@@ -70,9 +70,10 @@ fn a_repository_shows_a_reinstallation_only_by_the_backups_of_this_cluster() {
         change(world, CLAIM, name, json!({"metadata": {"creationTimestamp": at(200)}}));
     }
     let with_backup = |cluster: &str, second| {
+        let created = if second < 200 { at(1) } else { at(200) };
         let backup = Backup {
             cluster: Identity { id: cluster.into(), ..Identity::default() },
-            claims: ["default/data-db-0", "default/data-db-1"].map(|name| (name.into(), at(1))).into(),
+            claims: ["default/data-db-0", "default/data-db-1"].map(|name| (name.into(), created)).into(),
             ..Backup::new(1, "old", "", at(second))
         };
         let sighting = Sighting { backups: Some([backup].into()), ..Sighting::default() };
@@ -90,7 +91,7 @@ fn a_repository_shows_a_reinstallation_only_by_the_backups_of_this_cluster() {
 #[test]
 fn a_claim_that_is_made_anew_in_the_second_of_its_only_backup_is_in_question() {
     let ms = |millisecond| Timestamp::from_millisecond(millisecond).unwrap();
-    let advice = |uid: &str, history: Option<String>| {
+    let advice = |uid: &str, history: &str| {
         let world = &mut world();
         let metadata = json!({"uid": uid, "creationTimestamp": at(200), "annotations": {RESTORED: history}});
         change(world, CLAIM, "data-db-1", json!({"metadata": metadata}));
@@ -100,9 +101,9 @@ fn a_claim_that_is_made_anew_in_the_second_of_its_only_backup_is_in_question() {
         advice(world, &Sightings::new()).concat()
     };
     let dated = "00000000-0000-8600-8000-000000000000";
-    assert!(advice(dated, None).contains("--before 1970-01-01T00:03:20.6Z`"), "{}", advice(dated, None));
-    assert!(advice("of-an-earlier-release", None).contains("--before 1970-01-01T00:03:21Z`"));
-    assert_eq!(advice(dated, Some(format!("{} at {}", ms(200_300), at(300)))), "");
+    assert!(advice(dated, "").contains("--before 1970-01-01T00:03:20.6Z`"), "{}", advice(dated, ""));
+    assert!(advice("of-an-earlier-release", "").contains("--before 1970-01-01T00:03:21Z`"));
+    assert_eq!(advice(dated, &format!("{} at {}", ms(200_300), at(300))), "");
 }
 
 #[test]
