@@ -69,8 +69,11 @@ fn lasting_hook(cluster: &Cluster, pod: &Object, value: &Value, status: &Value) 
 fn unusable_probe(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
     statuses(value).find(|status| status["state"]["running"].is_object())?;
     let why = cluster.event(pod, |event| {
+        let message = text(&event["message"]);
         event["reason"] == "Unhealthy"
-            && text(&event["message"]).contains("failed to exec in container")
+            && message.contains("failed to exec in container")
+            // That probe has only met the end of its container.
+            && !message.contains("cannot exec in a stopped container")
             && cluster.seconds_since(&event["lastTimestamp"]) <= EVENT_GAP_SECONDS
     })?;
     advice!("has a probe that cannot run: {why}", "correct the probe's command, or use an image that has this program")

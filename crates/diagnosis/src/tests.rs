@@ -203,6 +203,8 @@ fn faults_that_only_events_show() {
         "reason: Unhealthy, message: failed to exec in container",
         "Pod has a probe that cannot run: failed to exec in container. ",
     );
+    let stopped = "failed to exec in container: exec: cannot exec in a stopped container";
+    check("running: {}", &format!("reason: Unhealthy, message: '{stopped}'"), "");
     check(
         "terminated: {reason: OOMKilled, exitCode: 137}",
         "type: Warning, reason: MemoryVolumeFull, message: files",
