@@ -5,6 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::{Range, RangeBounds};
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -14,7 +15,7 @@ use stead_kinds::persistentvolume::identity::Record;
 use stead_kinds::stead::set_backup::BackupStatus;
 use stead_store::Snapshot;
 
-use crate::claims::{Claims, name_of};
+use crate::claims::{Claim, Claims, name_of};
 use crate::clusters::Identity;
 use crate::listing::Backup;
 
@@ -261,13 +262,23 @@ impl Histories {
         if let Some(record) = record {
             history = history.corrected_by(record);
         }
-        history.0.extend(self.since(name, stead_api::creation::of(claim)));
-        history
+        history.with_all(self.since(name, stead_api::creation::of(claim)))
     }
 
-    fn since(&self, claim: &str, created: Option<Timestamp>) -> impl Iterator<Item = Restore> {
+    fn since(&self, claim: &str, created: Option<Timestamp>) -> History {
+        self.during(claim, created.unwrap_or(Timestamp::MIN)..)
+    }
+
+    /// What the claims with this name have noted in a period.
+    pub fn during(&self, claim: &str, period: impl RangeBounds<Timestamp>) -> History {
         let noted = self.0.get(claim).into_iter().flat_map(|history| &history.0);
-        noted.filter(move |restore| Some(restore.at) >= created).cloned()
+        History(noted.filter(|restore| period.contains(&restore.at)).cloned().collect())
+    }
+
+    /// Whether a claim that has lived in this period has got the data of an earlier one.
+    pub fn has_inherited(&self, claim: &str, lifetime: Range<Timestamp>) -> bool {
+        let created = lifetime.start;
+        self.during(claim, lifetime).origin().is_some_and(|origin| origin < created)
     }
 
     /// The claims whose data of this time is given up.
@@ -278,11 +289,15 @@ impl Histories {
     /// Adds what has happened to the claims of a backup since. The restores of an earlier claim are only its heir's.
     pub fn add_to(&self, claims: &mut Claims) {
         for (name, claim) in claims {
-            claim.history.0.extend(self.since(name, claim.created));
-            if claim.is_heir() {
-                claim.of_namesakes = claim.history.clone();
-                claim.of_namesakes.0.extend(self.since(name, None));
-            }
+            claim.history.0.extend(self.since(name, claim.created).0);
+            self.add_namesakes(name, claim);
+        }
+    }
+
+    /// Tells an heir the restores of the claims before it.
+    pub fn add_namesakes(&self, name: &str, claim: &mut Claim) {
+        if claim.is_heir() {
+            claim.of_namesakes = claim.history.clone().with_all(self.during(name, ..));
         }
     }
 }

@@ -6,6 +6,8 @@ use anyhow::{Result, ensure};
 use jiff::Timestamp;
 use stead_api::Key;
 use stead_client::Client;
+use stead_control::facts;
+use stead_control::facts::volume::retained_since;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::identity::{Record, State};
 use stead_planner::claims::name_of;
@@ -36,7 +38,7 @@ pub fn note_of_choice(client: Client, claim: &Key, chosen: &Data, volume: &Value
     let history = History::of(&client.object(claim)?.unwrap_or_default());
     // Earlier releases have noted a copy as left when they restored it on its own node. A later backup disproves that.
     if let Some(left_at) = history.last_with(&chosen.token).filter(|_| chosen.kind == Kind::Claim)
-        && last_backup_of(client, claim, chosen, Some(left_at)).is_some()
+        && last_backup_of(client, claim, chosen, Some(left_at), None).is_some()
     {
         return Ok(history.corrections_for(&chosen.token));
     }
@@ -77,7 +79,7 @@ pub fn inherited_history(client: Client, claim: &Key, chosen: &Data, chosen_volu
         }
         // A claim that began empty has only backups of its own data to give up.
         let before_it = created.and_then(just_before).filter(|_| history.is_empty());
-        to = last_backup_of(client, claim, chosen, None).or(before_it);
+        to = last_backup_of(client, claim, chosen, None, release_of(chosen_volume).or(created)).or(before_it);
     }
     Ok(history.with_creation(created).with(notes::change_to(to, notes::token_of(&volume))))
 }
@@ -89,15 +91,34 @@ fn time_found_earlier(claim: &Key, known: &History, volume: &Value) -> Option<Ti
     History::of(volume).last_beyond(known).filter(|_| is_reserved).map(|restore| restore.to)
 }
 
+/// The end of the second in which a retained volume has lost its claim.
+pub fn release_of(volume: &Value) -> Option<Timestamp> {
+    retained_since(volume).map(|since| facts::after(since, 1))
+}
+
 /// When this data was last backed up, if that was after a time.
-fn last_backup_of(client: Client, claim: &Key, data: &Data, after: Option<Timestamp>) -> Option<Timestamp> {
-    search_backups(client, claim, data, after).unwrap_or_else(|error| {
+///
+/// A restore keeps the token of a volume, so the backups that were given up before `released` have other data.
+fn last_backup_of(
+    client: Client,
+    claim: &Key,
+    data: &Data,
+    after: Option<Timestamp>,
+    released: Option<Timestamp>,
+) -> Option<Timestamp> {
+    search_backups(client, claim, data, after, released).unwrap_or_else(|error| {
         complain!("stead: back up now, because the backups of this data may count as given up: {error:#}");
         None
     })
 }
 
-fn search_backups(client: Client, claim: &Key, data: &Data, after: Option<Timestamp>) -> Result<Option<Timestamp>> {
+fn search_backups(
+    client: Client,
+    claim: &Key,
+    data: &Data,
+    after: Option<Timestamp>,
+    released: Option<Timestamp>,
+) -> Result<Option<Timestamp>> {
     let workspace = workspace_with_server(client.data_dir)?;
     let query = Query {
         target: Target::claim(&name_of(claim)),
@@ -111,7 +132,9 @@ fn search_backups(client: Client, claim: &Key, data: &Data, after: Option<Timest
     // claim or the same volume. An earlier adoption may have given the volume another claim.
     let mut last_local_by_creation = BTreeMap::new();
     let mut last_local_of_volume = None;
-    for entry in catalog.entries.iter_mut().filter(|entry| Some(entry.point.time) > after).take(RECORDS_MAX) {
+    let history = released.map(|end| catalog.histories().during(&name_of(claim), ..end)).unwrap_or_default();
+    let counts = |time: Timestamp| Some(time) > after && !history.rejects(time);
+    for entry in catalog.entries.iter_mut().filter(|entry| counts(entry.point.time)).take(RECORDS_MAX) {
         read_or_mark(entry, &query)?;
         let created = entry.point.claims.get(&name_of(claim)).and_then(|saved| saved.created);
         if entry.is_local() && entry.point.form == Form::Backup && data.kind == Kind::Retained && !data.is_given_up {
