@@ -39,6 +39,14 @@ pub fn add_to_data_dir(data_dir: &Path, notes: &Notes) -> Result<()> {
     add(data_dir, notes)
 }
 
+/// A file that cannot be read counts as empty. A restore reports such a file.
+pub fn for_advice(data_dir: &Path) -> Notes {
+    match read(data_dir) {
+        Ok(Stored::Notes(notes)) => notes,
+        Ok(Stored::Damaged(_)) | Err(_) => Notes::new(),
+    }
+}
+
 /// Removes what a crash has left of a write.
 pub fn remove_unfinished(data_dir: &Path) -> Result<()> {
     let _turn = take_turn(data_dir)?;

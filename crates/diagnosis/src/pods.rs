@@ -16,6 +16,7 @@ pub fn pod(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
     let (status, node) = (&value["status"], text(&value["spec"]["nodeName"]));
     match text(&status["phase"]) {
         "Succeeded" => return None,
+        "Running" if let Some(advice) = deleted_claim(cluster, pod) => return Some(advice),
         "Failed" => return failed(cluster, pod, value),
         _ if node.is_empty() => return scheduling::unscheduled(cluster, pod, value),
         _ if condition(value, "Ready", "True").is_some() => return containers::first_fault(cluster, pod, value),
@@ -36,6 +37,16 @@ pub fn pod(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
             None => waiting(cluster, pod, value),
         },
     }
+}
+
+/// Only the removal of its finalizer lets a claim go before its pod.
+fn deleted_claim(cluster: &Cluster, pod: &Object) -> Option<Advice> {
+    let is_gone = |name: &String| !pod.meta.is_deleting() && cluster.beside(pod, CLAIM, name).is_none();
+    let claim = claim_names(pod).into_iter().find(is_gone)?;
+    advice!(
+        "still runs on claim {claim}, which is gone",
+        "save what it still serves, and delete the pod; `stead status` then leads to a retained volume or a backup"
+    )
 }
 
 fn missing_data(cluster: &Cluster, value: &Value) -> Option<Advice> {

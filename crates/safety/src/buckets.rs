@@ -9,6 +9,7 @@ use stead_control::facts::list;
 use stead_control::names::{NODE, POD, REPOSITORY, SERVICE};
 use stead_kinds::machine::ENDPOINT;
 use stead_kinds::stead::repository::BackupRepository;
+use stead_planner::history::{Histories, Notes};
 use stead_planner::listing::Backup;
 use stead_planner::point::Place;
 use stead_store::Snapshot;
@@ -18,13 +19,26 @@ use stead_transfer::repository::access::Location;
 /// The BackupRepositories that open, by their names.
 pub type Places<'a> = BTreeMap<&'a str, Place>;
 
-/// What the server has just seen of each BackupRepository, by its name, and of other repositories, by their URLs.
-pub type Sightings = BTreeMap<String, Sighting>;
+/// What the server has just seen outside of the objects.
+#[derive(Default)]
+pub struct Sightings {
+    /// Each BackupRepository by its name, and other repositories by their URLs.
+    pub repositories: BTreeMap<String, Sighting>,
+    /// The restores that the data directory and the repositories have noted, also those of deleted claims.
+    pub histories: Histories,
+}
+
+impl Sightings {
+    pub fn of_repository(name: &str, sighting: Sighting) -> Sightings {
+        Sightings { repositories: [(name.into(), sighting)].into(), ..Sightings::default() }
+    }
+}
 
 #[derive(Clone, Default)]
 pub struct Sighting {
     /// `None` if they could not be listed in time.
     pub backups: Option<Arc<[Backup]>>,
+    pub restores: Arc<Notes>,
     /// The addresses of its bucket's host.
     pub addresses: Vec<IpAddr>,
     /// Whether the server's machine has one of them.
@@ -37,7 +51,7 @@ pub fn places<'a>(objects: &'a Snapshot, sightings: &Sightings) -> Places<'a> {
         if let Ok(BackupRepository { spec, status }) = BackupRepository::of(object)
             && status.open_error.is_none()
         {
-            let seen = sightings.get(&*object.key.name);
+            let seen = sightings.repositories.get(&*object.key.name);
             let is_silent = seen.is_some_and(|seen| seen.backups.is_none());
             let seen = seen.cloned().unwrap_or_default();
             let mut hosts = Vec::from_iter(bucket_host(objects, object));

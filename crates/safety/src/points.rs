@@ -49,7 +49,7 @@ pub fn in_namespace(
 
 /// Looks for a backup of which a claim knows only the time. Returns whether some repository may still have it whole.
 fn locate(point: &mut Point, places: &Places, sightings: &Sightings) -> bool {
-    let listed = sightings.values().flat_map(|seen| seen.backups.as_deref()).flatten();
+    let listed = sightings.repositories.values().flat_map(|seen| seen.backups.as_deref()).flatten();
     let mut copies = listed.filter(|backup| backup.time.as_second() == point.time.as_second()).peekable();
     if copies.peek().is_some() {
         return copies.any(|backup| backup.damage.is_none());
@@ -57,7 +57,7 @@ fn locate(point: &mut Point, places: &Places, sightings: &Sightings) -> bool {
     if places.values().any(|place| *place == Place::Silent) {
         point.place = Place::Silent;
     }
-    sightings.is_empty() || sightings.values().any(|seen| seen.backups.is_none())
+    sightings.repositories.is_empty() || sightings.repositories.values().any(|seen| seen.backups.is_none())
 }
 
 fn of_set(object: &Object, places: &Places) -> Option<Point> {
@@ -110,10 +110,9 @@ fn of_cluster(objects: &Snapshot, namespace: &str, places: &Places) -> Vec<Point
             Extent::Whole
         };
         let last = last_ones.entry(time).or_insert_with(|| Point { time, place: Place::Unwatched, ..Point::default() });
-        // These times have whole seconds, so an earlier backup in the claim's first second may be from before it.
-        let has_claim = |point: &Point| {
-            point.time == time || point.time < time && Some(point.time) != claim.meta.creation_timestamp
-        };
+        // A claim that was made anew is in none of the backups before that, and these times have whole seconds.
+        let has_claim =
+            |point: &Point| point.time == time || point.time < time && Some(point.time) > claim.meta.creation_timestamp;
         for point in scheduled.iter_mut().filter(|point| has_claim(point)).chain([last]) {
             point.held.insert(name_of(&claim.key), extent);
         }

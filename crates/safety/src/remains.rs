@@ -14,6 +14,7 @@ use stead_kinds::statefulset::EMPTIED;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupStatus, RetainedRecord};
 use stead_planner::claims::{SavedClaim, key_of, name_of};
+use stead_planner::history::Histories;
 use stead_planner::target::Target;
 use stead_store::Snapshot;
 use stead_transfer::repository::identity;
@@ -74,41 +75,81 @@ impl Retained {
     }
 }
 
+/// A time for each claim, by `NAMESPACE/NAME`.
+type Times = BTreeMap<String, Timestamp>;
+
+/// What may be left of the predecessors of some claims.
+struct Search<'a> {
+    objects: &'a Snapshot,
+    backups: &'a BackupTimes,
+    histories: &'a Histories,
+    pods: &'a [Vec<&'a str>],
+    /// In the order of their release.
+    volumes: Vec<Retained>,
+}
+
+impl Search<'_> {
+    fn created(&self, claim: &str) -> Timestamp {
+        self.objects.get(&key_of(claim)).and_then(|claim| claim.meta.created()).unwrap_or(Timestamp::MAX)
+    }
+
+    /// Like a restore, this passes over the data that a restore had given up by then.
+    fn last_backup(&self, claim: &str, end: Timestamp) -> Option<SavedClaim> {
+        let history = self.histories.during(claim, ..end.min(self.created(claim)));
+        let emptied = || self.volumes.iter().filter(|one| one.claim == claim && one.has_started_empty);
+        let counts = |time| time < end && !history.rejects(time) && !emptied().any(|one| one.was_in_use_at(time));
+        self.backups.before(self.objects.get(&key_of(claim))?).find(|saved| counts(saved.time))
+    }
+
+    fn last_volume(&self, claim: &str, end: Timestamp) -> Option<&Retained> {
+        let mut with_data = self.volumes.iter().filter(|one| one.claim == claim && !one.has_started_empty);
+        with_data.rfind(|one| one.since <= end && one.made_at < Some(end))
+    }
+
+    /// A claim without an end has its latest data.
+    fn generation_before(&self, ends: &Times) -> Generation {
+        let mut generation =
+            Generation { end: Timestamp::MAX, last_backup: None, retained: Vec::new(), is_all_retained: true };
+        for pod in self.pods {
+            let mut of_pod: Vec<Retained> = Vec::new();
+            for &claim in pod {
+                let end = ends.get(claim).copied().unwrap_or(Timestamp::MAX);
+                generation.end = generation.end.min(end).min(self.created(claim));
+                generation.last_backup = generation.last_backup.into_iter().chain(self.last_backup(claim, end)).min();
+                match self.last_volume(claim, end) {
+                    Some(own) if of_pod.iter().any(|one| volume::is_one_accident(one.since, own.since)) => {}
+                    Some(own) => of_pod.push(own.clone()),
+                    None => generation.is_all_retained = false,
+                }
+            }
+            generation.retained.extend(of_pod);
+        }
+        generation
+    }
+
+    /// When the claim with the latest data was made, if it had replaced yet another without getting that one's data.
+    fn earlier_replacement(&self, claim: &str, last: &Generation) -> Option<Timestamp> {
+        let made_at = if last.are_volumes_best() {
+            self.last_volume(claim, Timestamp::MAX)?.made_at?
+        } else {
+            self.last_backup(claim, Timestamp::MAX)?.created?
+        };
+        let has_earlier_data = self.last_backup(claim, made_at).is_some() || self.last_volume(claim, made_at).is_some();
+        (has_earlier_data && !self.histories.has_inherited(claim, made_at..self.created(claim))).then_some(made_at)
+    }
+}
+
 impl Remains {
     /// `pods` has the new claims of each pod, by `NAMESPACE/NAME`.
-    pub fn of(objects: &Snapshot, backups: &BackupTimes, pods: &[Vec<&str>]) -> Remains {
-        let claims = &pods.concat();
-        let (emptied, with_data): (Vec<Retained>, Vec<Retained>) =
-            retained_volumes(objects, claims).into_iter().partition(|one| one.has_started_empty);
-        let replaced_at = claims.iter().filter_map(|claim| objects.get(&key_of(claim))?.meta.created()).min();
-        let generation_before = |end: Timestamp| {
-            let last_backup = |claim: &str| {
-                let is_empty = |time| emptied.iter().any(|one| one.claim == claim && one.was_in_use_at(time));
-                backups.before(objects.get(&key_of(claim))?).find(|saved| saved.time < end && !is_empty(saved.time))
-            };
-            let volumes = Vec::from_iter(with_data.iter().filter(|one| one.since <= end && one.made_at < Some(end)));
-            let mut generation = Generation {
-                end: end.min(replaced_at.unwrap_or(end)),
-                last_backup: claims.iter().filter_map(|claim| last_backup(claim)).min(),
-                retained: Vec::new(),
-                is_all_retained: true,
-            };
-            for pod in pods {
-                let mut of_pod: Vec<Retained> = Vec::new();
-                for claim in pod {
-                    match volumes.iter().copied().rfind(|one| one.claim == *claim) {
-                        Some(own) if of_pod.iter().any(|one| volume::is_one_accident(one.since, own.since)) => {}
-                        Some(own) => of_pod.push(own.clone()),
-                        None => generation.is_all_retained = false,
-                    }
-                }
-                generation.retained.extend(of_pod);
-            }
-            generation
-        };
-        let last = generation_before(Timestamp::MAX);
-        let earlier =
-            last.made_at().map(|time| (time, generation_before(time))).filter(|(_, earlier)| !earlier.is_empty());
+    pub fn of(objects: &Snapshot, backups: &BackupTimes, histories: &Histories, pods: &[Vec<&str>]) -> Remains {
+        let claims = pods.concat();
+        let search = Search { objects, backups, histories, pods, volumes: retained_volumes(objects, &claims) };
+        let last = search.generation_before(&Times::new());
+        let mut ends = Times::new();
+        for claim in claims {
+            ends.extend(search.earlier_replacement(claim, &last).map(|time| (claim.to_owned(), time)));
+        }
+        let earlier = ends.values().min().map(|time| (*time, search.generation_before(&ends)));
         Remains { last, earlier }
     }
 
@@ -127,19 +168,6 @@ impl Remains {
 }
 
 impl Generation {
-    fn is_empty(&self) -> bool {
-        self.last_backup.is_none() && self.retained.is_empty()
-    }
-
-    /// When the claim was made whose data [`Generation::way_back`] leads to.
-    fn made_at(&self) -> Option<Timestamp> {
-        if self.are_volumes_best() {
-            self.retained.iter().filter_map(|one| one.made_at).max()
-        } else {
-            self.last_backup?.created
-        }
-    }
-
     /// A volume of a claim before the one that was backed up.
     fn outdated(&self) -> Option<&Retained> {
         let saved = self.last_backup?;
@@ -216,7 +244,8 @@ impl BackupTimes {
             }
         }
         let own = identity::of(&objects.get(&cluster::key()).map(|one| one.value()).unwrap_or_default());
-        let listed = Vec::from_iter(sightings.values().filter_map(|seen| seen.backups.as_deref()).flatten());
+        let listed =
+            Vec::from_iter(sightings.repositories.values().filter_map(|seen| seen.backups.as_deref()).flatten());
         let lineage = own.lineage(&listed);
         for backup in listed.into_iter().filter(|backup| backup.damage.is_none() && lineage.contains(&backup.id)) {
             for (claim, created) in &backup.claims {

@@ -94,7 +94,7 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
                 application: application.clone(),
                 claims: names.iter().map(|name| key_of(name).name.to_string()).collect(),
                 since: names.iter().filter_map(|name| claims[*name].created).min().unwrap_or_default(),
-                remains: Remains::of(objects, &backup_times, &by_pod(&claims, &names)),
+                remains: Remains::of(objects, &backup_times, &sightings.histories, &by_pod(&claims, &names)),
                 has_other_replicas: has_other_replicas(&claims, application, &names),
             });
         }

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use stead_api::{Key, Object};
 use stead_control::facts;
-use stead_control::names::{CLAIM, SET_BACKUP, STATEFUL_SET, VOLUME};
+use stead_control::names::{CLAIM, POD, SET_BACKUP, STATEFUL_SET, VOLUME};
 use stead_json::Value;
 use stead_kinds::persistentvolume::is_reserved_for;
 use stead_kinds::stead::drill::DrillPhase;
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, SetBackup};
 use stead_planner::application;
 use stead_planner::claims::{KINDS, SavedClaim, claims_in, name_of};
+use stead_planner::selection::{Objects, controller};
 use stead_planner::target::{self, Target};
 use stead_store::Snapshot;
 
@@ -19,7 +20,7 @@ use crate::fill::Fill;
 use crate::mounts::{StrayDirectory, stray_directory};
 use crate::replacements::{self, Question};
 use crate::verdicts::Facts;
-use crate::{Claim, Hazard, Proof, Subject, buckets, points, promises, steps};
+use crate::{Claim, Hazard, Outcome, Proof, Subject, buckets, points, promises, steps};
 
 /// The sets and the other claims of a namespace, or with "" of all.
 pub fn assess(
@@ -49,7 +50,10 @@ fn of_namespace(
     fill_of: &dyn Fn(&Object) -> Option<Fill>,
 ) -> Vec<Subject> {
     let workloads = application::in_namespace(objects, namespace, KINDS);
-    let claims = claims_in(&workloads);
+    let mut claims = claims_in(&workloads);
+    for (name, claim) in &mut claims {
+        sightings.histories.add_namesakes(name, claim);
+    }
     let points = points::in_namespace(objects, namespace, places, sightings, now);
     let mut promises = promises::of(objects, &points, &claims);
     let new = |kind: &str, name: &str| Subject {
@@ -129,10 +133,12 @@ fn of_namespace(
             others.push(subject);
         }
     }
+    let without_claim = sets_without_claim(&workloads);
     for set in sets.values_mut() {
         let role = &claims[&format!("{namespace}/{}", set.claims[0].name)];
         let own = backups_of(role);
         sum_up(set);
+        add_missing_claim(set, &without_claim);
         add_drills(set, &drills_of(&set.claims[0].name, role));
         let first = steps::of_set(objects, places, set, &own);
         set.steps.splice(..0, first);
@@ -181,6 +187,34 @@ fn sum_up(subject: &mut Subject) {
         // A claim with a certain backup may go back further than one with a doubtful backup.
         worst.as_of = worst.as_of.and(of_claims.filter_map(|verdict| verdict.as_of).min());
         subject.verdicts.push(worst);
+    }
+}
+
+/// The sets with a running pod whose claim is gone, as after its finalizer was removed, each with that claim's name.
+fn sets_without_claim(workloads: &Objects) -> BTreeMap<&str, &str> {
+    let mut sets = BTreeMap::new();
+    for (key, pod) in workloads.iter().filter(|(key, pod)| key.kind == POD && pod["status"]["phase"] == "Running") {
+        let Some(set) = controller(pod).filter(|owner| owner["kind"] == "StatefulSet") else { continue };
+        for volume in facts::list(&pod["spec"]["volumes"]) {
+            if let Some(claim) = volume["persistentVolumeClaim"]["claimName"].as_str()
+                && !workloads.contains_key(&Key::new(CLAIM, &key.namespace, claim))
+            {
+                sets.insert(set["name"].as_str().unwrap_or_default(), claim);
+            }
+        }
+    }
+    sets
+}
+
+/// The set's other claims say nothing of that one's data.
+fn add_missing_claim(set: &mut Subject, without_claim: &BTreeMap<&str, &str>) {
+    let Some(claim) = without_claim.get(set.name.as_str()) else { return };
+    for verdict in set.verdicts.iter_mut().filter(|verdict| verdict.outcome != Outcome::Lost) {
+        let is_lost = matches!(verdict.hazard, Hazard::Restart | Hazard::Drain);
+        verdict.outcome = if is_lost { Outcome::Lost } else { Outcome::Depends };
+        verdict.as_of = None;
+        verdict.why = format!("claim {claim} is gone");
+        verdict.command = None;
     }
 }
 

@@ -46,7 +46,7 @@ fn world() -> World {
 }
 
 fn set(world: &World) -> Subject {
-    assess(world.store.snapshot(), "", &Sightings::new(), jiff::Timestamp::MAX, &|_| None).remove(0)
+    assess(world.store.snapshot(), "", &Sightings::default(), jiff::Timestamp::MAX, &|_| None).remove(0)
 }
 
 fn outcomes(world: &World) -> Vec<Outcome> {
@@ -377,7 +377,7 @@ fn a_bucket_within_the_cluster_is_no_promise() {
 #[test]
 fn nothing_is_promised_of_a_claim_that_its_pod_passes_by() {
     let world = &mut world();
-    let bypassed = assess(world.store.snapshot(), "", &Sightings::new(), jiff::Timestamp::MAX, &|_| {
+    let bypassed = assess(world.store.snapshot(), "", &Sightings::default(), jiff::Timestamp::MAX, &|_| {
         Some(Fill { is_bypassed: true, ..fill(0, 100) })
     });
     assert_eq!(bypassed[0].verdicts[0].outcome, Depends);
@@ -396,7 +396,7 @@ fn an_operators_claims_show_the_drills_of_their_resource() {
     }
     change(world, REPOSITORY, "own", json!({"spec": {"url": "s3://b"}}));
     let whole = |world: &World| {
-        crate::by_application(assess(world.store.snapshot(), "", &Sightings::new(), at(900), &|_| None)).remove(0)
+        crate::by_application(assess(world.store.snapshot(), "", &Sightings::default(), at(900), &|_| None)).remove(0)
     };
     let step = |world: &World| whole(world).steps.into_iter().find(|step| step.verb != "Follow").unwrap();
     assert_eq!(whole(world).claims.len(), 2);
@@ -444,7 +444,8 @@ fn a_bucket_is_where_its_name_leads() {
         (Sighting { is_on_server: true, ..found_at("172.17.0.1") }, [Depends, Depends, FromCopy]),
         (Sighting { backups: None, ..found_at("10.2.1.1") }, [Depends; 3]),
     ] {
-        let set = assess(world.store.snapshot(), "", &[("nas".into(), sighting)].into(), at(200), &|_| None).remove(0);
+        let set = assess(world.store.snapshot(), "", &Sightings::of_repository("nas", sighting), at(200), &|_| None)
+            .remove(0);
         assert_eq!(Vec::from_iter(set.verdicts[2..].iter().map(|verdict| verdict.outcome)), expected);
     }
 }
@@ -465,7 +466,8 @@ fn a_backup_that_a_claim_remembers_counts_only_while_a_repository_may_have_it() 
         (Some(Vec::new()), Lost, "no backup"),
         (None, Depends, "does not answer"),
     ] {
-        let sightings = [("far".into(), Sighting { backups: backups.map(Into::into), ..Sighting::default() })].into();
+        let sightings =
+            Sightings::of_repository("far", Sighting { backups: backups.map(Into::into), ..Sighting::default() });
         let verdict = assess(world.store.snapshot(), "", &sightings, at(200), &|_| None).remove(0).verdicts.remove(3);
         assert!(verdict.outcome == outcome && verdict.why.contains(why), "{verdict:?}");
     }

@@ -10,13 +10,15 @@ use std::time::Duration;
 
 use anyhow::Result;
 use stead_api::Object;
-use stead_backup_format::schedules;
+use stead_backup_format::{restore_notes, schedules};
+use stead_control::facts::cluster;
 use stead_control::names::REPOSITORY;
 use stead_io::addresses::source_towards;
 use stead_kinds::stead::repository::{RepositorySpec, RepositoryStatus};
+use stead_planner::history::{Histories, Notes};
 use stead_safety::{Sighting, Sightings};
 use stead_transfer::jobs::repository;
-use stead_transfer::repository::{Access, Backup};
+use stead_transfer::repository::{Access, Backup, identity};
 use stead_transfer_io::runner::run_for_command;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -41,11 +43,11 @@ struct Look {
     /// Its sender is dropped when the look ends.
     sighting: watch::Receiver<Sighting>,
     /// The last listing before this look.
-    earlier: Option<Arc<[Backup]>>,
+    earlier: Sighting,
 }
 
 impl Look {
-    fn begin(server: &Arc<Server>, object: &Arc<Object>, earlier: Option<Arc<[Backup]>>) -> Look {
+    fn begin(server: &Arc<Server>, object: &Arc<Object>, earlier: Sighting) -> Look {
         let (sender, sighting) = watch::channel(Sighting::default());
         let look = Look {
             uid: object.meta.uid.clone(),
@@ -65,8 +67,9 @@ impl Look {
         look
     }
 
-    fn last_listing(&self) -> Option<Arc<[Backup]>> {
-        self.sighting.borrow().backups.clone().or_else(|| self.earlier.clone())
+    fn last_listing(&self) -> Sighting {
+        let seen = self.sighting.borrow();
+        if seen.backups.is_some() { seen.clone() } else { self.earlier.clone() }
     }
 
     fn is_current(&self, object: &Object, age_max: Duration) -> bool {
@@ -88,38 +91,53 @@ fn look_into(server: &Server, object: &Object, sighting: watch::Sender<Sighting>
         });
     }
     let key = object.key.clone();
-    let show = move |backups: Vec<Backup>| sighting.send_modify(|seen| seen.backups = Some(backups.into()));
+    let show = move |backups: Vec<Backup>, restores: &Notes| {
+        sighting.send_modify(|seen| {
+            seen.backups = Some(backups.into());
+            seen.restores = Arc::new(restores.clone());
+        });
+    };
     run_for_command(&volumes, async move |context| repository::look(context, &key, show).await, &mut |_| Ok(()))
 }
 
 /// Returns when the objects show what the repositories had at most so long ago.
 pub(crate) async fn gather(server: &Arc<Server>, age_max: Duration) -> Sightings {
     let asked = Instant::now();
-    let mut sightings = Sightings::new();
+    let mut repositories = BTreeMap::new();
     let mut has_news = false;
     for (name, mut look) in current_looks(server, age_max) {
         while let Ok(Ok(())) = timeout_at(look.begun + LOOK_TIMEOUT, look.sighting.changed()).await {}
         let sighting = look.sighting.borrow().clone();
         has_news |= look.begun >= asked && sighting.backups.is_some();
-        sightings.insert(name, sighting);
+        repositories.insert(name, sighting);
     }
     // Repositories that only a command has named are not listed, and may have a backup.
     let written = server.admin.data_dir.get().map(|dir| schedules::of_archives(dir)).unwrap_or_default();
     for place in written.into_iter().filter(|place| Access::is_url(&place.name) && !is_added(server, &place.name)) {
-        sightings.insert(place.name, Sighting::default());
+        repositories.insert(place.name, Sighting::default());
     }
     if has_news {
         // Another server may lead, and has taken the corrections.
         let _ = server.role.catch_up().await;
     }
-    sightings
+    with_histories(server, repositories)
 }
 
 /// The last listing of each repository. It neither waits nor looks, and a look that is under way changes nothing.
 pub(crate) fn last_listings(server: &Server) -> Sightings {
     let looks = server.repository_looks.0.lock().unwrap_or_else(PoisonError::into_inner);
-    let sighting = |look: &Look| Sighting { backups: look.last_listing(), ..Sighting::default() };
-    looks.iter().map(|(name, look)| (name.clone(), sighting(look))).collect()
+    let repositories = looks.iter().map(|(name, look)| (name.clone(), look.last_listing())).collect();
+    drop(looks);
+    with_histories(server, repositories)
+}
+
+/// A restore reads the same notes.
+fn with_histories(server: &Server, repositories: BTreeMap<String, Sighting>) -> Sightings {
+    let namespace = server.plane.head().store.snapshot.get(&cluster::key()).map(|object| object.value());
+    let noted = Notes::from_iter(repositories.values().flat_map(|seen| seen.restores.iter().cloned()));
+    let own = server.admin.data_dir.get().map(|directory| restore_notes::for_advice(directory)).unwrap_or_default();
+    let histories = Histories::of(&noted, &identity::of(&namespace.unwrap_or_default())).with_own(&own);
+    Sightings { repositories, histories }
 }
 
 /// Begins a look into each repository that nobody has asked about for a long time.
@@ -140,7 +158,7 @@ fn current_looks(server: &Arc<Server>, age_max: Duration) -> BTreeMap<String, Lo
         if let RepositoryStatus { id: Some(_), open_error: None, .. } = RepositoryStatus::of(object) {
             let look = match earlier.remove(&*object.key.name) {
                 Some(look) if look.is_current(object, age_max) => look,
-                outdated => Look::begin(server, object, outdated.and_then(|look| look.last_listing())),
+                outdated => Look::begin(server, object, outdated.map(|look| look.last_listing()).unwrap_or_default()),
             };
             looks.insert(object.key.name.to_string(), look);
         }

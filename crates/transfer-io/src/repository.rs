@@ -77,6 +77,7 @@ pub(crate) fn perform(server: &dyn Server, access: &Access, task: job::Task, wat
             return run(server, access, &Task::Check { part, parts }, watcher).map(Answer::Checked);
         }
         job::Task::Examine => return run(server, access, &Task::Examine, watcher).map(Answer::Checked),
+        job::Task::ReadRestores => return run(server, access, &Task::ReadRestores, watcher).map(Answer::Restores),
         job::Task::AwaitPruning => Task::AwaitPruning,
         job::Task::NoteRestores(notes) => Task::NoteRestores(notes),
         job::Task::NoteMachines(note) => Task::NoteMachines(note),

@@ -89,6 +89,7 @@ pub enum Task {
         was_checked: bool,
     },
     NoteRestores(stead_planner::history::Notes),
+    ReadRestores,
     NoteMachines(stead_planner::machines::Machines),
     /// Removes these backups and unused data.
     Prune {

@@ -243,6 +243,7 @@ pub enum Answer {
         access: Box<Access>,
         backups: Vec<Backup>,
     },
+    Restores(stead_planner::history::Notes),
     Checked(Report),
     Drilled(Drilled),
     SetRecord(SetRecord),

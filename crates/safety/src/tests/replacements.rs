@@ -3,7 +3,7 @@
 use stead_kinds::persistentvolumeclaim::{ACCEPTED_AT, MAY_START_EMPTY};
 use stead_kinds::statefulset::EMPTIED;
 use stead_planner::clusters::Identity;
-use stead_planner::history::RESTORED;
+use stead_planner::history::{Histories, History, Notes, RESTORED, Restore};
 use stead_planner::listing::Backup;
 
 use super::*;
@@ -16,7 +16,7 @@ fn advice(world: &World, sightings: &Sightings) -> Vec<String> {
 #[test]
 fn no_backup_of_an_emptied_claim_reassures_until_its_owner_answers() {
     let world = &mut world();
-    let advice = |world: &World| advice(world, &Sightings::new()).concat();
+    let advice = |world: &World| advice(world, &Sightings::default()).concat();
     change(world, REPOSITORY, "far", json!({"spec": {"url": "s3://backups"}}));
     let metadata = json!({"creationTimestamp": at(200), "annotations": {EMPTIED: at(200)}});
     change(world, CLAIM, "data-db-1", json!({"metadata": metadata}));
@@ -77,7 +77,7 @@ fn a_repository_shows_a_reinstallation_only_by_the_backups_of_this_cluster() {
             ..Backup::new(1, "old", "", at(second))
         };
         let sighting = Sighting { backups: Some([backup].into()), ..Sighting::default() };
-        advice(world, &[("far".into(), sighting)].into()).concat()
+        advice(world, &Sightings::of_repository("far", sighting)).concat()
     };
     assert!(
         with_backup("", 100).contains(
@@ -98,7 +98,7 @@ fn a_claim_that_is_made_anew_in_the_second_of_its_only_backup_is_in_question() {
         back_up(world, "only", 200, None);
         let status = json!({"dataTime": ms(200_300), "volumes": [{"claim": "data-db-1", "created": at(1)}]});
         change(world, SET_BACKUP, "only", json!({"status": status}));
-        advice(world, &Sightings::new()).concat()
+        advice(world, &Sightings::default()).concat()
     };
     let dated = "00000000-0000-8600-8000-000000000000";
     assert!(advice(dated, "").contains("--before 1970-01-01T00:03:20.6Z`"), "{}", advice(dated, ""));
@@ -109,7 +109,7 @@ fn a_claim_that_is_made_anew_in_the_second_of_its_only_backup_is_in_question() {
 #[test]
 fn a_volume_that_has_replaced_another_is_not_the_only_way_back() {
     let world = &mut world();
-    let advice = |world: &World| advice(world, &Sightings::new()).concat();
+    let advice = |world: &World| advice(world, &Sightings::default()).concat();
     let metadata = json!({"creationTimestamp": at(400), "annotations": {EMPTIED: at(400)}});
     change(world, CLAIM, "data-db-1", json!({"metadata": metadata}));
     let retain = |world: &mut World, uid: &str, from, to| {
@@ -142,10 +142,49 @@ fn a_volume_that_has_replaced_another_is_not_the_only_way_back() {
     assert!(advice(world).contains("otherwise `stead volume adopt pvc-first`"), "{}", advice(world));
 }
 
+/// Both claims are made anew at 400. The backups have the creation times of both claims.
+fn after_accident(backups: &[(i64, [i64; 2])], restores: &[(i64, i64)]) -> String {
+    let world = &mut world();
+    for name in ["data-db-0", "data-db-1"] {
+        change(world, CLAIM, name, json!({"metadata": {"creationTimestamp": at(400)}}));
+    }
+    for &(second, [first, other]) in backups {
+        back_up(world, &second.to_string(), second, None);
+        let mut volumes = vec![json!({"claim": "data-db-0", "created": at(first)})];
+        volumes.extend((other < second).then(|| json!({"claim": "data-db-1", "created": at(other)})));
+        change(world, SET_BACKUP, &second.to_string(), json!({"status": {"volumes": volumes}}));
+    }
+    let mut notes = Notes::new();
+    for &(to, when) in restores {
+        let history = History::default().with(Restore { to: at(to), at: at(when), left: None });
+        notes.extend(history.clone().notes("", "default/data-db-0").chain(history.notes("", "default/data-db-1")));
+    }
+    let sightings = Sightings { histories: Histories::default().with_own(&notes), ..Sightings::default() };
+    let text = advice(world, &sightings).concat();
+    let ends = text.split("--before ").skip(1).map(|rest| rest.split('`').next().unwrap().parse::<Timestamp>());
+    Vec::from_iter(ends.map(|end| (end.unwrap().as_second() - 1).to_string())).join(" ")
+}
+
+#[test]
+fn the_ways_back_follow_the_restores_of_the_deleted_claims() {
+    assert_eq!(after_accident(&[(100, [1, 1]), (200, [1, 1])], &[(100, 250)]), "100");
+    assert_eq!(after_accident(&[(100, [1, 1]), (200, [1, 1])], &[(100, 250), (249, 260)]), "200", "it was undone");
+    let reinstalled = [(100, [1, 1]), (200, [150, 151]), (300, [150, 151])];
+    assert_eq!(after_accident(&reinstalled, &[]), "300 100");
+    assert_eq!(after_accident(&reinstalled[..2], &[(100, 250)]), "100");
+    assert_eq!(after_accident(&reinstalled, &[(100, 250)]), "300");
+}
+
+#[test]
+fn one_replaced_member_gets_a_second_way_back_and_one_that_has_joined_none() {
+    assert_eq!(after_accident(&[(100, [1, 1]), (200, [150, 1])], &[]), "200 100");
+    assert_eq!(after_accident(&[(100, [1, 150]), (200, [1, 150])], &[]), "200");
+}
+
 #[test]
 fn volumes_are_advised_only_if_no_backup_is_newer_than_one_of_them() {
     let world = &mut world();
-    let advice = |world: &World| advice(world, &Sightings::new()).concat();
+    let advice = |world: &World| advice(world, &Sightings::default()).concat();
     let templates = json!([{"metadata": {"name": "data"}}, {"metadata": {"name": "wal"}}]);
     change(world, STATEFUL_SET, "db", json!({"spec": {"volumeClaimTemplates": templates}}));
     let release = |world: &mut World, claim: &str, second| {

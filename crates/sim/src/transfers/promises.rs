@@ -148,7 +148,7 @@ impl Run {
 
     fn sightings(&self) -> Sightings {
         let backups = self.world.repository.committed.values().map(|one| one.backup.clone()).collect();
-        [("main".into(), Sighting { backups: Some(backups), ..Sighting::default() })].into()
+        Sightings::of_repository("main", Sighting { backups: Some(backups), ..Sighting::default() })
     }
 
     fn delete_single_backup(&mut self) -> Option<()> {

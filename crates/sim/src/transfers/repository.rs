@@ -156,6 +156,7 @@ impl World {
                 restores.extend(notes.iter().cloned());
                 Ok(Answer::Done)
             }
+            Task::ReadRestores => Ok(Answer::Restores(restores.clone())),
             Task::Prune { forgotten } => {
                 *prunings += 1;
                 committed.retain(|id, _| !forgotten.contains(id));

@@ -224,7 +224,7 @@ struct Administrator;
 
 impl Observer for Administrator {
     fn sightings(&self) -> stead_safety::Sightings {
-        stead_safety::Sightings::new()
+        stead_safety::Sightings::default()
     }
 
     fn may_list(&self, _: KindName, _: &str) -> bool {

@@ -386,6 +386,51 @@ fn a_pod_whose_claim_is_gone_is_led_to_the_retained_volume() {
 }
 
 #[test]
+fn no_way_back_leads_to_a_backup_that_a_restore_has_given_up() {
+    let cluster = &protected("given-up-before");
+    let good = cluster.value("setbackups -n shop", "{.items[0].metadata.name}");
+    cluster.kubectl("-n shop exec db-0 -- rm /data/orders").ok();
+    cluster.stead("backup sts/db -n shop --to disk").ok();
+    cluster.stead("backup --to disk").ok();
+    cluster.stead(&format!("restore sts/db -n shop --backup {good} --yes")).ok();
+    let has_orders = || cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/orders");
+    has_orders();
+    let volume = cluster.value("pvc data-db-0 -n shop", "{.spec.volumeName}");
+    let lose_claim = |policy: &str| {
+        cluster.kubectl(&format!("patch pv {volume} -p '{}'", RETAIN.replace("Retain", policy))).ok();
+        cluster.sh("kubectl -n shop delete pvc data-db-0 --wait=false && kubectl -n shop delete pod db-0").ok();
+        cluster.eventually("kubectl -n shop exec db-0 -- test ! -e /data/orders");
+    };
+
+    lose_claim("Retain");
+    cluster.stead(&format!("volume adopt {volume} --yes")).ok();
+    has_orders();
+    cluster.stead("restore sts/db -n shop --dry-run").says(&format!("data-db-0, from backup {good}"));
+    assert!(!cluster.stead("status").out.contains("the cluster's backup"));
+
+    lose_claim("Delete");
+    cluster.eventually(&format!("! kubectl get pv {volume}"));
+    // As after a recovery, only the repository knows the restores of the deleted claims.
+    cluster.sh("rm data/.stead-restores.json").ok();
+    cluster.sh(&format!("{} --yes --data-dir data", advice(cluster, "stead restore"))).says(&good);
+    has_orders();
+}
+
+#[test]
+fn a_claim_that_goes_before_its_pod_is_a_problem() {
+    let cluster = &protected("finalizer-removed");
+    cluster.kubectl("-n shop delete pvc data-db-0 --wait=false").ok();
+    cluster.kubectl(r#"-n shop patch pvc data-db-0 -p '{"metadata": {"finalizers": null}}'"#).ok();
+    let status = cluster.stead("status --check");
+    assert!(status.code == 1 && status.out.contains("still runs on claim data-db-0, which is gone"), "{status}");
+    assert!(status.out.contains("does not survive a restart") && !status.out.contains("shop/db survives"), "{status}");
+    cluster.kubectl("-n shop delete pod db-0").ok();
+    cluster.eventually("kubectl -n shop exec db-0 -- true");
+    cluster.sh(&format!("{} --yes --data-dir data", advice(cluster, "stead restore"))).ok();
+    cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/orders");
+}
+
+#[test]
 fn no_adoption_overtakes_an_interrupted_restore() {
     let cluster = &with_two_claims("adopt-in-restore");
     let lose_claim = |starts: u32| {

@@ -12,7 +12,7 @@ use stead_kinds::patch;
 use stead_kinds::stead::Patch;
 use stead_kinds::stead::repository::{BackupRepository, RepositoryStatus};
 use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
-use stead_planner::history::notes_in;
+use stead_planner::history::{Notes, notes_in};
 use stead_planner::machines::Machines;
 use stead_store::Snapshot;
 
@@ -97,8 +97,9 @@ fn machines_to_note(subject: &Subject<'_>, opened: &Opened) -> Option<Machines> 
 
 /// Corrects the objects for somebody who asks what is safe. It may run beside the job, and leaves its schedule alone.
 ///
-/// `show` gets the backups as they are listed, and again when they are examined, which can take long.
-pub async fn look(context: &Context, key: &Key, show: impl Fn(Vec<Backup>)) -> Result<()> {
+/// `show` gets the backups as they are listed, and again when they are examined, which can take long. With them come
+/// the restores that the repository has noted.
+pub async fn look(context: &Context, key: &Key, show: impl Fn(Vec<Backup>, &Notes)) -> Result<()> {
     let before = context.objects();
     let Some(object) = before.get(key).cloned() else { return Ok(()) };
     let subject = &Subject { context, object };
@@ -112,8 +113,11 @@ pub async fn look(context: &Context, key: &Key, show: impl Fn(Vec<Backup>)) -> R
         subject.write_status(patch!(RepositoryStatus { open_error: message_of(&outcome) }).into()).await?;
     }
     let opened = outcome?;
-    show(correct_objects(subject, &before, opened.clone()).await?);
-    show(examine(subject, &before, opened).await?);
+    let backups = correct_objects(subject, &before, opened.clone()).await?;
+    let answer = context.in_repository(&opened.access, Task::ReadRestores).await?;
+    let Answer::Restores(restores) = answer else { return Err(unexpected()) };
+    show(backups, &restores);
+    show(examine(subject, &before, opened).await?, &restores);
     Ok(())
 }
 

@@ -3,16 +3,19 @@
 use anyhow::Result;
 use jiff::Timestamp;
 use stead_api::Key;
+use stead_backup_format::restore_notes;
 use stead_client::Client;
 use stead_control::facts::volume::{made_for_claim_at, retained_since};
 use stead_control::names::VOLUME;
 use stead_json::Value;
 use stead_kinds::statefulset::EMPTIED;
 use stead_planner::claims::name_of;
+use stead_planner::history::Histories;
 use stead_planner::point::{Form, Point};
 use stead_planner::target::Target;
 
 use super::adopt::named_claim;
+use super::adoption_note::release_of;
 use crate::commands::backup::identity;
 use crate::commands::backups;
 use crate::commands::catalog::Query;
@@ -29,6 +32,11 @@ pub fn warn(client: Client, volume: &Value) -> Result<()> {
     // A reinstallation leaves no mark, and neither did earlier releases.
     let Some(made_at) = made_for_claim_at(volume) else { return Ok(()) };
     let claim = named_claim(volume);
+    let lifetime = made_at..release_of(volume).unwrap_or(Timestamp::MAX);
+    let histories = Histories::default().with_own(&restore_notes::for_advice(client.data_dir));
+    if histories.has_inherited(&name_of(&claim), lifetime) {
+        return Ok(());
+    }
     let way_back = if let Some(earlier) = volume_before(client, &claim, name, made_at)? {
         format!("`stead volume adopt {earlier}` brings back an older volume")
     } else if has_backup_before(client, &claim, made_at) {
