@@ -68,9 +68,10 @@ impl SavedClaim {
         }
     }
 
-    /// A volume notes its last backup in whole seconds. Such a time stands for all of its second.
+    /// A volume notes only the second of its last backup. Such a time stands for all of that second.
     fn is_from_before(self, event: Timestamp) -> bool {
-        if self.time.subsec_nanosecond() == 0 { self.time.as_second() < event.as_second() } else { self.time < event }
+        let is_only_second = self.created.is_none() && self.time.subsec_nanosecond() == 0;
+        if is_only_second { self.time.as_second() < event.as_second() } else { self.time < event }
     }
 }
 
@@ -86,6 +87,11 @@ impl Claim {
         self.history.origin().is_some_and(|origin| Some(origin) < self.created)
     }
 
+    /// Whether it is an heir, and not of a backup that may be empty.
+    pub fn is_filled(&self) -> bool {
+        self.history.has_filled(self.created)
+    }
+
     /// Whether the saved data was given up, by this claim or by one before it.
     pub fn gives_up(&self, saved: SavedClaim) -> bool {
         self.history.gives_up(saved.time) || !self.owns(saved) && self.of_namesakes.gives_up(saved.time)
@@ -98,7 +104,7 @@ impl Claim {
 
     /// Whether its set has created it empty in the place of another, and it has got neither older data nor an answer.
     pub fn is_emptied(&self) -> bool {
-        self.beginning == Beginning::Emptied && !self.is_heir()
+        self.beginning == Beginning::Emptied && !self.is_filled()
     }
 
     /// What its user would protect and restore: for the pods of an operator, their outermost owner.

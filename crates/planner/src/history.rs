@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::ops::{Range, RangeBounds};
+use std::ops::RangeBounds;
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -26,6 +26,7 @@ const RESTORES_MAX: usize = 32;
 /// A directory keeps so many notes that no claim has any more, for each namespace. Tenants can write histories.
 const EARLIER_NOTES_MAX: usize = 1024;
 const TOKEN_BYTES_MAX: usize = 128;
+const MAY_BE_EMPTY: &str = " (may be empty)";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Restore {
@@ -34,15 +35,19 @@ pub struct Restore {
     pub to: Timestamp,
     /// The token of the copy that the claim has left, if that may come back.
     pub left: Option<String>,
+    /// Whether the claim may have been empty in that backup, because it had replaced yet another.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_empty: bool,
 }
 
 impl Restore {
     fn parse(text: &str) -> Option<Restore> {
-        let (to, rest) = text.split_once(" at ")?;
+        let may_be_empty = text.ends_with(MAY_BE_EMPTY);
+        let (to, rest) = text.trim_end_matches(MAY_BE_EMPTY).split_once(" at ")?;
         let mut rest = rest.split(" leaving ");
         let at = rest.next()?.parse().ok()?;
         let left = rest.next().filter(|token| token.len() <= TOKEN_BYTES_MAX).map(str::to_owned);
-        Some(Restore { to: to.parse().ok()?, at, left })
+        Some(Restore { to: to.parse().ok()?, at, left, may_be_empty })
     }
 }
 
@@ -66,7 +71,7 @@ impl History {
     /// Notes when the claim was created, for another that replaces it. That may go back to this claim's data, and then
     /// has its backups from that time on. The note gives up nothing.
     pub fn with_creation(mut self, created: Option<Timestamp>) -> History {
-        self.0.extend(created.map(|at| Restore { at, to: at, left: None }));
+        self.0.extend(created.map(|at| Restore { at, to: at, left: None, may_be_empty: false }));
         self
     }
 
@@ -137,6 +142,16 @@ impl History {
         self.in_force().last().map(|restore| restore.to)
     }
 
+    /// Whether the oldest data that the claim has got may be that of an empty claim.
+    pub fn is_origin_in_doubt(&self) -> bool {
+        self.in_force().last().is_some_and(|restore| restore.may_be_empty)
+    }
+
+    /// Whether a claim that was created at this time has got an earlier claim's data, which is not in doubt.
+    pub fn has_filled(&self, created: Option<Timestamp>) -> bool {
+        self.origin().is_some_and(|origin| Some(origin) < created) && !self.is_origin_in_doubt()
+    }
+
     /// The last restore, unless the other history has it too.
     pub fn last_beyond(&self, other: &History) -> Option<&Restore> {
         self.0.last().filter(|restore| !other.0.contains(restore))
@@ -178,9 +193,10 @@ pub fn is_given_up(backup: &BackupStatus, claim: impl Fn(&str) -> Option<Value>)
 impl fmt::Display for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut entries = Vec::new();
-        for Restore { at, to, left } in self.0.iter().skip(self.0.len().saturating_sub(RESTORES_MAX)) {
+        for Restore { at, to, left, may_be_empty } in self.0.iter().skip(self.0.len().saturating_sub(RESTORES_MAX)) {
             let left = left.as_ref().map(|token| format!(" leaving {token}")).unwrap_or_default();
-            entries.push(format!("{to} at {at}{left}"));
+            let doubt = if *may_be_empty { MAY_BE_EMPTY } else { "" };
+            entries.push(format!("{to} at {at}{left}{doubt}"));
         }
         f.write_str(&entries.join(", "))
     }
@@ -275,12 +291,6 @@ impl Histories {
         History(noted.filter(|restore| period.contains(&restore.at)).cloned().collect())
     }
 
-    /// Whether a claim that has lived in this period has got the data of an earlier one.
-    pub fn has_inherited(&self, claim: &str, lifetime: Range<Timestamp>) -> bool {
-        let created = lifetime.start;
-        self.during(claim, lifetime).origin().is_some_and(|origin| origin < created)
-    }
-
     /// The claims whose data of this time is given up.
     pub fn given_up_at(&self, time: Timestamp) -> Vec<&String> {
         self.0.iter().filter(|(_, history)| history.gives_up(time)).map(|(claim, _)| claim).collect()
@@ -311,7 +321,7 @@ mod tests {
     }
 
     fn restore(to: i64, when: i64) -> Restore {
-        Restore { to: at(to), at: at(when), left: Some(format!("t{when}")) }
+        Restore { to: at(to), at: at(when), left: Some(format!("t{when}")), may_be_empty: false }
     }
 
     fn given_up(history: &History) -> Vec<i64> {
@@ -325,14 +335,14 @@ mod tests {
         assert_eq!(given_up(&first), [2, 3, 4]);
         assert_eq!(given_up(&first.clone().with(restore(7, 9))), [2, 3, 4, 8]);
         assert_eq!(given_up(&first.clone().with(restore(4, 8))), [5, 6, 7]);
-        let returned = Restore { to: first.last_with("t5").unwrap(), at: at(8), left: None };
+        let returned = Restore { to: first.last_with("t5").unwrap(), at: at(8), left: None, may_be_empty: false };
         assert_eq!(given_up(&first.with(returned)), [5, 6, 7]);
     }
 
     #[test]
     fn a_successor_that_returns_to_the_first_data_has_all_its_backups() {
         let replaced = History::default().with_creation(Some(at(2))).with(restore(2, 5));
-        let returned = Restore { to: replaced.last_with("t5").unwrap(), at: at(8), left: None };
+        let returned = Restore { to: replaced.last_with("t5").unwrap(), at: at(8), left: None, may_be_empty: false };
         let history = replaced.with_creation(Some(at(5))).with(returned);
         assert_eq!((history.origin(), given_up(&history)), (Some(at(2)), vec![5, 6, 7]));
     }

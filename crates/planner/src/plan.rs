@@ -117,6 +117,9 @@ impl fmt::Display for PassedOver<'_> {
                 write!(f, " ({})", first_names(point.lacking.iter()))?;
             }
         }
+        if *why == Doubt::OfEarlierClaim && part_of(&point.claims, application).values().any(Claim::is_emptied) {
+            f.write_str(", but may be EMPTY too")?;
+        }
         // Only its own name finds the backup of a claim.
         let target = if point.is_backup_of_claim() { &point.scope } else { application };
         match point.any_damage().filter(|_| matches!(why, Doubt::Damaged | Doubt::LacksReplicas)) {

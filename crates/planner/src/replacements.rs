@@ -13,8 +13,11 @@ use stead_kinds::persistentvolumeclaim::{ACCEPTED_AT, BIND_COMPLETED, BOUND_BY_C
 use stead_kinds::statefulset::EMPTIED;
 
 use crate::claims::{Claim, Claims};
-use crate::history::History;
+use crate::history::{History, RESTORED};
 use crate::target::{SET, Target};
+
+/// The annotations from which [`Beginning::of`] and [`History::of`] learn what a claim has started with.
+pub const ANNOTATIONS: [&str; 4] = [EMPTIED, MAY_START_EMPTY, ACCEPTED_AT, RESTORED];
 
 /// What a claim's object says of the data that it has started with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,7 +40,7 @@ impl Beginning {
         let annotations = &claim["metadata"]["annotations"];
         let has_source = ["dataSource", "dataSourceRef"].iter().any(|field| claim["spec"][*field].is_object());
         let names_volume = annotations[BIND_COMPLETED].is_string() && annotations[BOUND_BY_CONTROLLER].is_null();
-        if has_source || names_volume {
+        if (has_source || names_volume) && !History::of(claim).is_origin_in_doubt() {
             Beginning::Intended
         } else if annotations[MAY_START_EMPTY] == "true" {
             let time = annotations[ACCEPTED_AT].as_str().and_then(|text| text.parse().ok());
@@ -59,7 +62,7 @@ pub fn is_emptied(claim: &Value) -> bool {
 /// The claims whose question is open. `has_earlier_backup` says whether a backup has an earlier claim with that name.
 pub fn in_question<'a>(claims: &'a Claims, has_earlier_backup: &dyn Fn(&str) -> bool) -> BTreeSet<&'a str> {
     let mut open = BTreeSet::new();
-    for (name, claim) in claims.iter().filter(|(_, claim)| !claim.is_spare && !claim.is_heir()) {
+    for (name, claim) in claims.iter().filter(|(_, claim)| !claim.is_spare && !claim.is_filled()) {
         let is_open = match claim.beginning {
             Beginning::Unknown | Beginning::OfElasticSet => has_earlier_backup(name),
             Beginning::Emptied => true,
@@ -85,7 +88,7 @@ pub fn in_question<'a>(claims: &'a Claims, has_earlier_backup: &dyn Fn(&str) -> 
 
 /// Whether a backup of this time may have the claim before it was filled. `is_open` comes from [`in_question`].
 pub fn may_be_empty_at(time: Timestamp, claim: &Claim, is_open: bool) -> bool {
-    is_open || !claim.is_heir() && matches!(claim.beginning, Beginning::AcceptedAt(answer) if time < answer)
+    is_open || !claim.is_filled() && matches!(claim.beginning, Beginning::AcceptedAt(answer) if time < answer)
 }
 
 /// A claim that the replicas share is a group by itself.
@@ -146,12 +149,17 @@ mod tests {
         assert!(is_open(emptied.clone()));
         let at = |second| Timestamp::from_second(second).unwrap();
         let after = |restores: &[(i64, i64)]| {
-            let add = |history: History, &(to, when)| history.with(Restore { to: at(to), at: at(when), left: None });
+            let add = |history: History, &(to, when)| {
+                history.with(Restore { to: at(to), at: at(when), left: None, may_be_empty: false })
+            };
             Claim { created: Some(at(3)), history: restores.iter().fold(History::default(), add), ..emptied.clone() }
         };
         assert!(!is_open(after(&[(1, 6)])));
         assert!(is_open(after(&[(4, 6)])), "that backup is of the new claim");
         assert!(is_open(after(&[(1, 6), (5, 8)])), "the restore is undone");
+        let doubted = History::default().with(Restore { to: at(1), at: at(6), left: None, may_be_empty: true });
+        assert_eq!(History::parse(&doubted.to_string()), doubted);
+        assert!(is_open(Claim { history: doubted, ..after(&[]) }), "that backup is of an earlier empty claim");
         assert!(!is_open(Claim { is_spare: true, ..emptied.clone() }));
         assert!(!is_open(Claim { beginning: Beginning::Intended, ..emptied }));
     }

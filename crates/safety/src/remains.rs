@@ -135,7 +135,8 @@ impl Search<'_> {
             self.last_backup(claim, Timestamp::MAX)?.created?
         };
         let has_earlier_data = self.last_backup(claim, made_at).is_some() || self.last_volume(claim, made_at).is_some();
-        (has_earlier_data && !self.histories.has_inherited(claim, made_at..self.created(claim))).then_some(made_at)
+        let was_filled = self.histories.during(claim, made_at..self.created(claim)).has_filled(Some(made_at));
+        (has_earlier_data && !was_filled).then_some(made_at)
     }
 }
 

@@ -74,9 +74,9 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
     let mut namespaces = BTreeSet::new();
     // Finding the applications of a namespace costs more than this look at its claims.
     for claim in objects.list(CLAIM, namespace) {
-        let origin = claim.meta.annotation(RESTORED).and_then(|text| History::parse(text).origin());
-        let is_heir = origin.is_some_and(|origin| Some(origin) < claim.meta.created());
-        let is_answered = is_heir || claim.meta.annotation(MAY_START_EMPTY) == Some("true");
+        let history = claim.meta.annotation(RESTORED).map(History::parse).unwrap_or_default();
+        let is_answered =
+            history.has_filled(claim.meta.created()) || claim.meta.annotation(MAY_START_EMPTY) == Some("true");
         if !is_answered && (claim.meta.annotation(EMPTIED).is_some() || has_earlier_backup(claim)) {
             namespaces.insert(&*claim.key.namespace);
         }

@@ -206,8 +206,11 @@ fn claim_from_parts(key: &Key, status: &BackupStatus, copied: &CopiedClaim) -> V
         put(&mut claim["spec"], field, like["spec"].get(field).cloned());
     }
     put(&mut claim["metadata"], "annotations", like["metadata"].get("annotations").cloned());
-    if let Some(history) = &copied.restored_data {
-        claim["metadata"]["annotations"][RESTORED] = json!(history);
+    // A tenant may be able to write the status, and must not set other annotations through it.
+    for (name, value) in copied.annotations.iter().flatten() {
+        if stead_planner::replacements::ANNOTATIONS.contains(&name.as_str()) {
+            claim["metadata"]["annotations"][name.as_str()] = json!(value);
+        }
     }
     for labels in [&like["metadata"]["labels"], &status.set_spec()["selector"]["matchLabels"]] {
         for (name, value) in labels.as_object().into_iter().flatten() {

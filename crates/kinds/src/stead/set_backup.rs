@@ -1,6 +1,6 @@
 //! SetBackups.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -293,8 +293,8 @@ pub struct CopiedClaim {
     /// When the claim was created, which tells it from others of its name.
     #[serde(deserialize_with = "or_default")]
     pub created: Option<Timestamp>,
-    /// The claim's annotation stead.local/restored-data, which tells whether it has got the data of an earlier claim.
-    pub restored_data: Option<String>,
+    /// Those of the claim's annotations that tell whether it has started empty, and which data it has got.
+    pub annotations: Option<BTreeMap<String, String>>,
     /// The capacity of its volume.
     pub size: String,
     /// The name of its VolumeSnapshot, once that is ready.

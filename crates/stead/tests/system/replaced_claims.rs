@@ -417,12 +417,42 @@ fn no_way_back_leads_to_a_backup_that_a_restore_has_given_up() {
 }
 
 #[test]
+fn a_restore_of_an_earlier_empty_claim_answers_nothing() {
+    let cluster = &protected("empty-restored");
+    let lose_claim = |file: &str| {
+        cluster.sh("kubectl -n shop delete pvc data-db-0 --wait=false && kubectl -n shop delete pod db-0").ok();
+        cluster.eventually(&format!("kubectl -n shop exec db-0 -- test ! -e /data/{file}"));
+        cluster.wait("pod/db-0 -n shop", "condition=Ready");
+    };
+    lose_claim("orders");
+    cluster.kubectl("-n shop exec db-0 -- touch /data/nothing").ok();
+    cluster.stead("backup sts/db -n shop").ok();
+    let empty = cluster.sh("kubectl -n shop get setbackups -o name | grep -o 'db-local.*'").ok();
+    lose_claim("nothing");
+    cluster.stead("backup sts/db -n shop --to disk").ok();
+    cluster.stead("restore sts/db -n shop --dry-run").says("but may be EMPTY too");
+
+    for accident in ["true", "kubectl -n shop delete sts/db pvc/data-db-0"] {
+        cluster.sh(accident).ok();
+        cluster.stead(&format!("restore sts/db -n shop --backup {} --yes", empty.trim())).says("may be EMPTY in");
+        cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/nothing");
+        cluster.stead("status").says("If it had stayed empty, `stead restore");
+    }
+    let status = cluster.stead("status").out;
+    let way_back = status.split("If it had stayed empty, `").nth(1).unwrap().split('`').next().unwrap();
+    cluster.sh(&format!("{way_back} --yes --data-dir data")).ok();
+    cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/orders");
+    cluster.eventually("stead status --check --data-dir data");
+}
+
+#[test]
 fn a_claim_that_goes_before_its_pod_is_a_problem() {
     let cluster = &protected("finalizer-removed");
     cluster.kubectl("-n shop delete pvc data-db-0 --wait=false").ok();
     cluster.kubectl(r#"-n shop patch pvc data-db-0 -p '{"metadata": {"finalizers": null}}'"#).ok();
     let status = cluster.stead("status --check");
     assert!(status.code == 1 && status.out.contains("still runs on claim data-db-0, which is gone"), "{status}");
+    assert!(!status.out.contains("for 0 of"), "{status}");
     assert!(status.out.contains("does not survive a restart") && !status.out.contains("shop/db survives"), "{status}");
     cluster.kubectl("-n shop delete pod db-0").ok();
     cluster.eventually("kubectl -n shop exec db-0 -- true");

@@ -36,6 +36,8 @@ pub struct Assembly<'a> {
     pub catalog: &'a Catalog,
     pub claims: Claims,
     pub plan: Plan<'a>,
+    /// The claims that may be empty in their source.
+    pub doubtful: BTreeSet<String>,
     pub base: Option<&'a Entry>,
     pub contents: Contents,
     /// The entry of each volume that does not come from the base, by the volume's name.
@@ -73,7 +75,7 @@ impl Catalog {
             }
         }
         self.histories().add_to(&mut claims);
-        // The owner may have answered since the backup, and a local backup does not record answers.
+        // The owner may have answered since the backup.
         for (name, claim) in &mut claims {
             if let Some(live) = self.live.get(name).filter(|live| live.created == claim.created) {
                 claim.beginning = live.beginning;
@@ -87,6 +89,7 @@ impl Catalog {
         let mut assembly = Assembly {
             catalog: self,
             claims,
+            doubtful: self.emptied_claims(&plan).into_keys().cloned().collect(),
             plan,
             base,
             contents,
@@ -474,8 +477,9 @@ impl<'a> Assembly<'a> {
         }
         let mut history = self.claims[name].history.clone();
         if !is_store {
+            let may_be_empty = self.doubtful.contains(name);
             let left = self.catalog.retained.get(name).and_then(|all| Some(all.last()?.token.clone()));
-            history = history.with(Restore { to: point.time, at: stead_io::clock::now(), left });
+            history = history.with(Restore { to: point.time, at: stead_io::clock::now(), left, may_be_empty });
         }
         if !history.is_empty() {
             claim["metadata"]["annotations"][RESTORED] = json!(history.to_string());

@@ -37,7 +37,7 @@ pub fn token_of(volume: &Value) -> Option<String> {
 
 /// The note that a claim gets the data of a time now, or with `None` data that none of its backups has.
 pub fn change_to(to: Option<Timestamp>, left: Option<String>) -> Restore {
-    Restore { to: to.unwrap_or(Timestamp::UNIX_EPOCH), at: stead_io::clock::now(), left }
+    Restore { to: to.unwrap_or(Timestamp::UNIX_EPOCH), at: stead_io::clock::now(), left, may_be_empty: false }
 }
 
 /// See [`change_to`].

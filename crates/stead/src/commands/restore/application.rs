@@ -144,8 +144,12 @@ impl<'a> Work<'a> {
         }
         refuse_unfinished_adoption(client, |claim| existing.contains_key(&name_of(claim)))?;
         let emptied = assembly.plan.later_members(&part_of(&catalog.live, &catalog.query.target));
-        let mut fillings =
-            BTreeMap::from_iter(existing.iter().map(|(claim, entry)| (claim.clone(), Filling::From(entry))));
+        let mut fillings = BTreeMap::new();
+        for (claim, entry) in &existing {
+            let is_doubtful = assembly.doubtful.contains(claim);
+            fillings
+                .insert(claim.clone(), if is_doubtful { Filling::FromDoubtful(entry) } else { Filling::From(entry) });
+        }
         fillings.extend(emptied.iter().map(|(claim, time)| (claim.clone(), Filling::Empty(*time))));
         let emptied = BTreeSet::from_iter(emptied.into_keys());
         let mut in_place = InPlace::prepare(client, &fillings)?;

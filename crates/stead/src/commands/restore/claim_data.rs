@@ -28,6 +28,8 @@ pub struct ClaimData {
     /// The capacity of its volume.
     pub size: Value,
     pub time: Option<Timestamp>,
+    /// Whether the claim had replaced a deleted one, and may lack its data.
+    pub may_be_empty: bool,
     pub reader: Reader,
 }
 
@@ -85,6 +87,7 @@ impl ClaimData {
             is_block: None,
             size: Value::Null,
             time: Some(time),
+            may_be_empty: false,
             reader: Reader::Nothing,
         }
     }
@@ -116,6 +119,7 @@ impl ClaimData {
             is_block: Some(claim["spec"]["volumeMode"] == "Block"),
             size,
             time: saved.manifest.time,
+            may_be_empty: stead_planner::replacements::is_emptied(claim),
             reader,
         })
     }

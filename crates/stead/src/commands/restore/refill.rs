@@ -16,6 +16,7 @@ use stead_kinds::persistentvolume::ENFORCE_SIZE;
 use stead_kinds::persistentvolume::directory::{DIRECTORY_MADE, RESTORE_RUN, RESTORING};
 use stead_kinds::persistentvolume::identity::{NOTICE, Record};
 use stead_planner::claims::name_of;
+use stead_planner::history::{self, History};
 use stead_transfer::protocol::{Fetch, Order, Refill};
 use stead_transfer_io::refill::require_plain_directory;
 use stead_transfer_io::session::Session;
@@ -82,6 +83,7 @@ pub struct Fetched {
     session: Session,
     workspace: Option<workspace::Workspace>,
     time: Option<jiff::Timestamp>,
+    may_be_empty: bool,
 }
 
 /// The nodes of some claims admit no other restore of them until this is dropped, or its process ends.
@@ -205,8 +207,12 @@ impl Receiver {
 
     pub fn fetch(&self, client: Client, data: ClaimData) -> Result<Fetched> {
         let Refill { node, volume, .. } = self.order.clone();
-        let mut fetched =
-            Fetched { session: Session::of_command(client.data_dir, &node)?, workspace: None, time: data.time };
+        let mut fetched = Fetched {
+            session: Session::of_command(client.data_dir, &node)?,
+            workspace: None,
+            time: data.time,
+            may_be_empty: data.may_be_empty,
+        };
         let order = match data.reader {
             Reader::Repository { access, backup } => {
                 let directories = [(data.member, volume)].into();
@@ -234,7 +240,8 @@ impl Receiver {
         // A change of the object has its node record the new generation at once, so that the next backup has it.
         let annotations = json!({DIRECTORY_MADE: "true", LAST_RESTORE: now});
         client.patch_object(&self.volume_key, &json!({"metadata": {"annotations": annotations}}))?;
-        notes::add_to_claim(client, &self.claim, data.time, None)
+        let note = history::Restore { may_be_empty: data.may_be_empty, ..notes::change_to(data.time, None) };
+        notes::extend_history(client, &self.claim, History::default().with(note))
     }
 }
 

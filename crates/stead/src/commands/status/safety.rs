@@ -50,6 +50,8 @@ fn worst_claims(subject: &Subject, worst: &Verdict) -> Option<String> {
     let claims = Vec::from_iter(subject.claims.iter().filter(|claim| claim.verdicts.iter().any(is_as_bad)));
     match claims[..] {
         _ if worst.outcome >= Outcome::FromCopy || claims.len() == subject.claims.len() => None,
+        // The verdict is that of a claim that is gone.
+        [] => None,
         [only] => Some(format!("for {}", only.name)),
         _ => Some(format!("for {} of {} claims", claims.len(), subject.claims.len())),
     }

@@ -34,7 +34,7 @@ pub fn warn(client: Client, volume: &Value) -> Result<()> {
     let claim = named_claim(volume);
     let lifetime = made_at..release_of(volume).unwrap_or(Timestamp::MAX);
     let histories = Histories::default().with_own(&restore_notes::for_advice(client.data_dir));
-    if histories.has_inherited(&name_of(&claim), lifetime) {
+    if histories.during(&name_of(&claim), lifetime).has_filled(Some(made_at)) {
         return Ok(());
     }
     let way_back = if let Some(earlier) = volume_before(client, &claim, name, made_at)? {

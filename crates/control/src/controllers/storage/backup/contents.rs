@@ -11,7 +11,6 @@ use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupStatus, CopiedClaim, LeftOut, SetBackup};
 use stead_planner::application;
 use stead_planner::claims::{claims_in, key_of, part_of};
-use stead_planner::history::RESTORED;
 use stead_planner::selection::uses_claim;
 
 use super::is_under_way;
@@ -124,10 +123,14 @@ fn is_about_to_vanish(view: &View, claim: &Object) -> bool {
 }
 
 fn copied(claim: &Object, volume: &Object) -> CopiedClaim {
+    let mut annotations = BTreeMap::new();
+    for name in stead_planner::replacements::ANNOTATIONS {
+        annotations.extend(claim.meta.annotation(name).map(|value| (name.to_owned(), value.to_owned())));
+    }
     CopiedClaim {
         claim: claim.key.name.to_string(),
         created: claim.meta.created(),
-        restored_data: claim.meta.annotation(RESTORED).map(str::to_owned),
+        annotations: (!annotations.is_empty()).then_some(annotations),
         size: matching::capacity(volume).to_string(),
         spec: claim.value().get("spec").cloned(),
         ..CopiedClaim::default()

@@ -244,7 +244,7 @@ fn create(view: &View, restore: &Object, asked: &RestoreSpec) -> Result<(Plan, V
                 "metadata": metadata(&claim.name, &claim.template), "spec": claim.template["spec"]});
             restore_into(&mut value, claim.volume);
             if let Some(to) = saved.time().filter(|_| is_in_old_place) {
-                let restored = History::default().with(Restore { to, at: view.now, left: None });
+                let restored = History::default().with(Restore { to, at: view.now, left: None, may_be_empty: false });
                 value["metadata"]["annotations"][RESTORED] = json!(restored.to_string());
             }
             if saved.stateful_set["metadata"]["annotations"][resumption::HOOK].is_string() {

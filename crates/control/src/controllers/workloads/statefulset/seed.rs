@@ -160,7 +160,7 @@ pub fn replacement(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Seed>
     let source = chosen.sources.values().next().filter(|_| chosen.lost.is_empty())?;
     let mut volumes = BackupStatus::of(set.view.get(SET_BACKUP, set.namespace(), &source.point.name)?).volumes;
     volumes.retain(|volume| volume.ordinal == Some(ordinal));
-    let restore = Restore { to: source.point.time, at: set.view.now, left: None };
+    let restore = Restore { to: source.point.time, at: set.view.now, left: None, may_be_empty: false };
     let seed = |volume: CopiedClaim| Seed::Restore {
         history: history_of(set, ordinal, &volume.claim).with(restore.clone()),
         volume: volume.into(),
