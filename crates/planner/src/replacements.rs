@@ -8,12 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use stead_json::Value;
+use stead_json::{Value, json};
 use stead_kinds::persistentvolumeclaim::{ACCEPTED_AT, BIND_COMPLETED, BOUND_BY_CONTROLLER, MAY_START_EMPTY};
 use stead_kinds::statefulset::EMPTIED;
+use stead_kinds::stead::set_backup::CopiedClaim;
 
 use crate::claims::{Claim, Claims};
-use crate::history::{History, RESTORED};
+use crate::history::{History, RESTORED, Restore};
 use crate::target::{SET, Target};
 
 /// The annotations from which [`Beginning::of`] and [`History::of`] learn what a claim has started with.
@@ -57,6 +58,12 @@ impl Beginning {
 pub fn is_emptied(claim: &Value) -> bool {
     let created = stead_api::creation::of(claim);
     Claim { created, beginning: Beginning::of(claim), history: History::of(claim), ..Claim::default() }.is_emptied()
+}
+
+/// The note of a controller that gives a claim this volume of a SetBackup.
+pub fn restore_of(volume: &CopiedClaim, to: Timestamp, at: Timestamp) -> Restore {
+    let claim = json!({"metadata": {"creationTimestamp": volume.created, "annotations": volume.annotations}});
+    Restore { to, at, left: None, may_be_empty: is_emptied(&claim) }
 }
 
 /// The claims whose question is open. `has_earlier_backup` says whether a backup has an earlier claim with that name.
@@ -111,10 +118,7 @@ fn first_members(claims: &Claims) -> BTreeMap<&Target, &str> {
 
 #[cfg(test)]
 mod tests {
-    use stead_json::json;
-
     use super::*;
-    use crate::history::Restore;
 
     fn members() -> Claims {
         let application = Target::new(SET, "shop", "db");
@@ -162,6 +166,20 @@ mod tests {
         assert!(is_open(Claim { history: doubted, ..after(&[]) }), "that backup is of an earlier empty claim");
         assert!(!is_open(Claim { is_spare: true, ..emptied.clone() }));
         assert!(!is_open(Claim { beginning: Beginning::Intended, ..emptied }));
+    }
+
+    #[test]
+    fn a_controller_that_restores_an_emptied_claim_answers_nothing() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let beginning = |annotations: &[(&str, &str)]| {
+            let annotations = annotations.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+            let volume = CopiedClaim { created: Some(at(1)), annotations: Some(annotations), ..CopiedClaim::default() };
+            let history = History::default().with(restore_of(&volume, at(2), at(3))).to_string();
+            Beginning::of(&json!({"metadata": {"annotations": {RESTORED: history}}, "spec": {"dataSource": {}}}))
+        };
+        assert_eq!(beginning(&[]), Beginning::Intended);
+        assert_eq!(beginning(&[(EMPTIED, "then")]), Beginning::Unknown);
+        assert_eq!(beginning(&[(EMPTIED, "then"), (MAY_START_EMPTY, "true")]), Beginning::Intended);
     }
 
     #[test]

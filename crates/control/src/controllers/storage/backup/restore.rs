@@ -16,7 +16,8 @@ use stead_kinds::stead::condition::{Condition, READY, UNREADABLE};
 use stead_kinds::stead::repository::RepositoryStatus;
 use stead_kinds::stead::set_backup::{BackupStatus, CopiedClaim, SetBackup};
 use stead_kinds::stead::set_restore::{RestoreSpec, RestoreStatus, SetRestore};
-use stead_planner::history::{History, RESTORED, Restore};
+use stead_planner::history::{History, RESTORED};
+use stead_planner::replacements::restore_of;
 use stead_store::Event;
 
 use super::contents::mounted_claims;
@@ -244,7 +245,7 @@ fn create(view: &View, restore: &Object, asked: &RestoreSpec) -> Result<(Plan, V
                 "metadata": metadata(&claim.name, &claim.template), "spec": claim.template["spec"]});
             restore_into(&mut value, claim.volume);
             if let Some(to) = saved.time().filter(|_| is_in_old_place) {
-                let restored = History::default().with(Restore { to, at: view.now, left: None, may_be_empty: false });
+                let restored = History::default().with(restore_of(claim.volume, to, view.now));
                 value["metadata"]["annotations"][RESTORED] = json!(restored.to_string());
             }
             if saved.stateful_set["metadata"]["annotations"][resumption::HOOK].is_string() {

@@ -14,8 +14,9 @@ use stead_kinds::statefulset::options::LostVolume;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, CopiedClaim, SetBackup};
 use stead_planner::claims::{Claim, Claims};
-use stead_planner::history::{History, RESTORED, Restore};
+use stead_planner::history::{History, RESTORED};
 use stead_planner::point::Point;
+use stead_planner::replacements::restore_of;
 
 use super::pods::Pods;
 use super::set::{Set, note};
@@ -160,9 +161,8 @@ pub fn replacement(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Seed>
     let source = chosen.sources.values().next().filter(|_| chosen.lost.is_empty())?;
     let mut volumes = BackupStatus::of(set.view.get(SET_BACKUP, set.namespace(), &source.point.name)?).volumes;
     volumes.retain(|volume| volume.ordinal == Some(ordinal));
-    let restore = Restore { to: source.point.time, at: set.view.now, left: None, may_be_empty: false };
     let seed = |volume: CopiedClaim| Seed::Restore {
-        history: history_of(set, ordinal, &volume.claim).with(restore.clone()),
+        history: history_of(set, ordinal, &volume.claim).with(restore_of(&volume, source.point.time, set.view.now)),
         volume: volume.into(),
     };
     Some(volumes.into_iter().map(seed).collect())
