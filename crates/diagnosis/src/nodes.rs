@@ -9,6 +9,7 @@ use stead_json::Value;
 use stead_kinds::persistentvolume::moves;
 use stead_kinds::statefulset::EMPTIED;
 
+use crate::storage::RETAIN;
 use crate::{Advice, Cluster, PATIENCE_SECONDS, advice, condition, joined, message, pods, text};
 
 pub fn node(cluster: &Cluster, node: &Object, value: &Value) -> Option<Advice> {
@@ -72,10 +73,9 @@ pub fn deletion(cluster: &Cluster, object: &Object, value: &Value) -> Option<Adv
                     "its volume is retained; once the claim has gone with that pod, run: stead volume adopt {volume}"
                 );
             }
-            let patch = r#"{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}"#;
             advice!(
                 "is being deleted, but pod {pod} still uses it",
-                "the claim goes with that pod; to keep its data for `stead volume adopt`: kubectl patch pv {volume} -p '{patch}'"
+                "the claim goes with that pod; to keep its data for `stead volume adopt`: kubectl patch pv {volume} -p '{RETAIN}'"
             )
         }
         (_, Some(why)) => advice!("is being deleted: {why}", "look at the finalizers of those objects"),

@@ -1,12 +1,16 @@
 //! Why a pod is not ready.
 
-use stead_api::Object;
+use std::sync::Arc;
+
+use stead_api::{Key, Object};
 use stead_control::facts::list;
-use stead_control::names::{CLAIM, JOB, NODE};
+use stead_control::facts::volume::claim_of;
+use stead_control::names::{CLAIM, JOB, NODE, VOLUME};
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory::bound_to;
 use stead_kinds::persistentvolume::identity::NOTICE;
 
+use crate::storage::RETAIN;
 use crate::{
     Advice, Cluster, PATIENCE_SECONDS, advice, condition, containers, message, note_unless, scheduling, text, with_log,
     workloads,
@@ -43,9 +47,19 @@ pub fn pod(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
 fn deleted_claim(cluster: &Cluster, pod: &Object) -> Option<Advice> {
     let is_gone = |name: &String| !pod.meta.is_deleting() && cluster.beside(pod, CLAIM, name).is_none();
     let claim = claim_names(pod).into_iter().find(is_gone)?;
+    let key = Key::new(CLAIM, &pod.key.namespace, &claim);
+    let is_doomed = |volume: &&Arc<Object>| {
+        claim_of(volume).as_ref() == Some(&key) && volume.value()["spec"]["persistentVolumeReclaimPolicy"] == "Delete"
+    };
+    if let Some(volume) = cluster.snapshot.list(VOLUME, "").find(is_doomed).map(|volume| &volume.key.name) {
+        return advice!(
+            "still runs on claim {claim}, which is gone",
+            "its volume goes with the pod; to keep its data for `stead volume adopt`: kubectl patch pv {volume} -p '{RETAIN}'"
+        );
+    }
     advice!(
         "still runs on claim {claim}, which is gone",
-        "save what it still serves, and delete the pod; `stead status` then leads to a retained volume or a backup"
+        "delete the pod; `stead status` then leads to a retained volume or a backup"
     )
 }
 

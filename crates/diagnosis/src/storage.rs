@@ -19,6 +19,9 @@ use stead_kinds::stead::{Phase, Unreadable};
 
 use crate::{Advice, Cluster, advice, joined, message, text};
 
+/// The patch that keeps the data of a volume when its claim goes.
+pub const RETAIN: &str = r#"{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}"#;
+
 pub fn claim(cluster: &Cluster, claim: &Object, value: &Value) -> Option<Advice> {
     if let Some(details) = claim.meta.annotation(DETAILS).filter(|_| claim.meta.annotation(STATE) == Some("Degraded")) {
         return advice!("has only one current replica: {details}", "bring the other machine back, or add a third one");

@@ -448,14 +448,19 @@ fn a_restore_of_an_earlier_empty_claim_answers_nothing() {
 #[test]
 fn a_claim_that_goes_before_its_pod_is_a_problem() {
     let cluster = &protected("finalizer-removed");
+    let volume = cluster.value("pvc data-db-0 -n shop", "{.spec.volumeName}");
     cluster.kubectl("-n shop delete pvc data-db-0 --wait=false").ok();
     cluster.kubectl(r#"-n shop patch pvc data-db-0 -p '{"metadata": {"finalizers": null}}'"#).ok();
     let status = cluster.stead("status --check");
     assert!(status.code == 1 && status.out.contains("still runs on claim data-db-0, which is gone"), "{status}");
     assert!(!status.out.contains("for 0 of"), "{status}");
     assert!(status.out.contains("does not survive a restart") && !status.out.contains("shop/db survives"), "{status}");
+    assert!(status.out.contains(&format!("kubectl patch pv {volume}")), "{status}");
+    cluster.wait(&format!("pv/{volume}"), "jsonpath={.status.phase}=Released");
+    cluster.kubectl("-n shop exec db-0 -- test -e /data/orders").ok();
+    assert_eq!(cluster.value(&format!("pv {volume}"), "{.metadata.deletionTimestamp}"), "");
     cluster.kubectl("-n shop delete pod db-0").ok();
-    cluster.eventually("kubectl -n shop exec db-0 -- true");
+    cluster.eventually(&format!("! kubectl get pv {volume} && kubectl -n shop exec db-0 -- true"));
     cluster.sh(&format!("{} --yes --data-dir data", advice(cluster, "stead restore"))).ok();
     cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/orders");
 }

@@ -4,8 +4,8 @@
 //!
 //! Guarantees:
 //! - A volume serves one claim, and a claim one volume: both sides name the other with its uid (V-08).
-//! - **Kept**: a volume is deleted only if its claim is gone and its reclaim policy is Delete; a claim is never
-//!   deleted.
+//! - **Kept**: a volume is deleted only if its claim is gone, no pod runs on it and its reclaim policy is Delete; a
+//!   claim is never deleted.
 //! - A deleted claim stays while a pod uses it, and a deleted volume while a claim is bound to it (V-13).
 //!
 //! A provisioned volume is a directory on one node (`stead.local/directory`). The node creates it at the first mount,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use stead_api::Object;
 use stead_apiserver::admission::default_storage_class;
@@ -14,9 +15,12 @@ use super::{directory, nfs, reservation};
 use crate::controllers::storage::volume::search::{find_volume, promised, reserved};
 use crate::facts::names::{CLAIM, DIRECTORY_PROVISIONER, VOLUME};
 use crate::facts::volume::{VOLUME_PROTECTION, class_name, volume_name};
-use crate::facts::{finalizers, matching};
+use crate::facts::{self, finalizers, matching};
 use crate::plan::lookup::{binds_for_first_consumer, claim_of_volume};
 use crate::plan::{Note, Plan, View};
+
+/// The end of a pod wakes only its claims, and that of a released volume is gone.
+const MOUNTED_POLL_SECONDS: i64 = 2;
 
 pub fn reconcile(view: &View, volume: &Arc<Object>) -> Plan {
     let mut plan = Plan::none();
@@ -52,7 +56,7 @@ pub fn reconcile(view: &View, volume: &Arc<Object>) -> Plan {
         return plan;
     }
     match view.get(CLAIM, &namespace, &name).filter(|claim| claim.meta.uid == uid) {
-        None => release(volume, &mut plan),
+        None => release(view, volume, &mut plan),
         Some(claim) => match volume_name(claim).unwrap_or_default() {
             bound if bound == *volume.key.name => {
                 set_phase(volume, "Bound", &mut plan);
@@ -131,7 +135,7 @@ fn set_phase(volume: &Arc<Object>, phase: &str, plan: &mut Plan) {
 }
 
 /// Releases the volume of a deleted claim (V-11).
-fn release(volume: &Arc<Object>, plan: &mut Plan) {
+fn release(view: &View, volume: &Arc<Object>, plan: &mut Plan) {
     let typed = volume.view::<PersistentVolume>();
     let phase = typed.status.as_ref().and_then(|s| s.phase.as_deref()).unwrap_or_default();
     if !matches!(phase, "Released" | "Failed") {
@@ -141,6 +145,9 @@ fn release(volume: &Arc<Object>, plan: &mut Plan) {
     let provisioner = volume.meta.annotation(directory::PROVISIONED_BY);
     match (policy, provisioner) {
         ("Retain", _) => {}
+        ("Delete", Some(DIRECTORY_PROVISIONER | nfs::PROVISIONER)) if is_still_mounted(view, volume) => {
+            plan.wake(facts::after(view.now, MOUNTED_POLL_SECONDS));
+        }
         ("Delete", Some(DIRECTORY_PROVISIONER | nfs::PROVISIONER)) => plan.delete(volume),
         // An external provisioner deletes its own volumes.
         ("Delete", Some(_)) => {}
@@ -157,6 +164,19 @@ fn release(volume: &Arc<Object>, plan: &mut Plan) {
         }
         _ => {}
     }
+}
+
+/// Whether a pod runs on after the claim of this volume is gone, because somebody has removed the claim's finalizer.
+fn is_still_mounted(view: &View, volume: &Object) -> bool {
+    let Some(claim) = facts::volume::claim_of(volume) else { return false };
+    // A pod that has started since a new claim got the name has that one's volume.
+    let replaced_at = view.at(&claim).and_then(|successor| successor.meta.creation_timestamp);
+    let has_mounted = |pod: &Arc<Object>| {
+        let started = pod.value()["status"]["startTime"].as_str().and_then(|text| text.parse::<Timestamp>().ok());
+        let is_earlier = started.is_some_and(|started| replaced_at.is_none_or(|replaced_at| started < replaced_at));
+        is_earlier && pod.field("status.phase") == Some("Running")
+    };
+    view.index.scheduling.storage.users_of(&claim).filter_map(|key| view.at(key)).any(has_mounted)
 }
 
 fn fail(volume: &Arc<Object>, reason: &'static str, message: &str, plan: &mut Plan) {
