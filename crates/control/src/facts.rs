@@ -23,6 +23,7 @@ pub mod statefulset;
 pub mod status;
 pub mod template;
 pub mod volume;
+pub mod volume_start;
 
 use stead_api::Object;
 use stead_json::{Value, json};

@@ -11,10 +11,11 @@ use stead_kinds::statefulset::options::{RESERVE_ORDINALS, ordinals, replica_rang
 use stead_kinds::stead::set_backup::BackupStatus;
 
 use crate::application::labels_of;
-use crate::history::History;
+use crate::history::{History, Restore};
 use crate::list;
 use crate::replacements::Beginning;
 use crate::selection::{Objects, controller, is_built_in};
+use crate::start::Start;
 use crate::target::Target;
 
 /// What [`claims_in`] has to see. Other objects only add the owners of owners.
@@ -76,6 +77,16 @@ impl SavedClaim {
 }
 
 impl Claim {
+    /// What its object says without those of its application.
+    pub fn alone(claim: &Value) -> Claim {
+        Claim {
+            created: creation::of(claim),
+            beginning: Beginning::of(claim),
+            history: History::of(claim),
+            ..Claim::default()
+        }
+    }
+
     /// Whether the saved data is its own or what it has inherited, and not that of another claim with its name.
     pub fn owns(&self, saved: SavedClaim) -> bool {
         let is_of_predecessor = self.created.is_some_and(|created| saved.precedes(created));
@@ -87,9 +98,28 @@ impl Claim {
         self.history.origin().is_some_and(|origin| Some(origin) < self.created)
     }
 
-    /// Whether it is an heir, and not of a backup that may be empty.
-    pub fn is_filled(&self) -> bool {
-        self.history.has_filled(self.created)
+    /// The restore that has made it an heir.
+    pub fn inheritance(&self) -> Option<&Restore> {
+        self.history.inheritance(self.created)
+    }
+
+    /// How the data that it has now has started.
+    pub fn start(&self) -> Start {
+        match (self.beginning, self.inheritance()) {
+            (Beginning::AcceptedAt(_) | Beginning::Intended, _) => Start::Settled,
+            (_, Some(restore)) => restore.start,
+            (Beginning::Emptied, None) => Start::Emptied,
+            (Beginning::Unknown | Beginning::OfElasticSet, None) => self.created.map_or(Start::Settled, Start::EmptyAt),
+        }
+    }
+
+    /// Whether the saved data is of an earlier claim with its name, and its own data does not come from that.
+    pub fn lacks(&self, saved: SavedClaim) -> bool {
+        match self.inheritance().map(|restore| restore.start) {
+            Some(Start::Settled) => false,
+            Some(Start::EmptyAt(time)) => saved.created != Some(time) && saved.is_from_before(time),
+            Some(Start::Emptied) | None => !self.owns(saved),
+        }
     }
 
     /// Whether the saved data was given up, by this claim or by one before it.
@@ -102,9 +132,9 @@ impl Claim {
         self.history.rejects(time) || self.of_namesakes.rejects(time)
     }
 
-    /// Whether its set has created it empty in the place of another, and it has got neither older data nor an answer.
+    /// Whether a set has made its data empty in the place of another claim's, and nobody has accepted that.
     pub fn is_emptied(&self) -> bool {
-        self.beginning == Beginning::Emptied && !self.is_filled()
+        self.start() == Start::Emptied
     }
 
     /// What its user would protect and restore: for the pods of an operator, their outermost owner.
@@ -249,7 +279,7 @@ impl Search<'_> {
                 self.add(claim, set, Some(group(ordinal)), !is_used);
                 if spec["persistentVolumeClaimRetentionPolicy"]["whenScaled"] == "Delete"
                     && let Some(found) = self.found.get_mut(&name_of(claim))
-                    && found.beginning == Beginning::Unknown
+                    && matches!(found.start(), Start::EmptyAt(_))
                 {
                     found.beginning = Beginning::OfElasticSet;
                 }
@@ -302,10 +332,7 @@ impl Search<'_> {
             owners,
             group: if is_excluded { name.clone() } else { group.unwrap_or_else(|| name.clone()) },
             is_spare: is_spare || is_excluded,
-            created: creation::of(claim),
-            beginning: Beginning::of(claim),
-            history: History::of(claim),
-            of_namesakes: History::default(),
+            ..Claim::alone(claim)
         };
         self.found.insert(name, claim);
     }

@@ -18,6 +18,7 @@ use stead_store::Snapshot;
 use crate::claims::{Claim, Claims, name_of};
 use crate::clusters::Identity;
 use crate::listing::Backup;
+use crate::start::Start;
 
 /// On a claim: its [`History`]. On a volume: the history that its claim is to get with an adoption.
 pub const RESTORED: &str = "stead.local/restored-data";
@@ -27,6 +28,8 @@ const RESTORES_MAX: usize = 32;
 const EARLIER_NOTES_MAX: usize = 1024;
 const TOKEN_BYTES_MAX: usize = 128;
 const MAY_BE_EMPTY: &str = " (may be empty)";
+/// It begins an entry of its own behind that of its restore, because earlier releases skip what they cannot parse.
+const EMPTY_AT: &str = "which began ";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Restore {
@@ -35,19 +38,29 @@ pub struct Restore {
     pub to: Timestamp,
     /// The token of the copy that the claim has left, if that may come back.
     pub left: Option<String>,
-    /// Whether the claim may have been empty in that backup, because it had replaced yet another.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub may_be_empty: bool,
+    /// How the data that the claim has got had started.
+    #[serde(flatten)]
+    pub start: Start,
 }
 
 impl Restore {
-    fn parse(text: &str) -> Option<Restore> {
-        let may_be_empty = text.ends_with(MAY_BE_EMPTY);
+    /// One that leaves no copy, and whose data is [`Start::Settled`].
+    pub fn new(to: Timestamp, at: Timestamp) -> Restore {
+        Restore { at, to, left: None, start: Start::Settled }
+    }
+
+    fn parse(text: &str, next_entry: &str) -> Option<Restore> {
+        let start = if text.ends_with(MAY_BE_EMPTY) {
+            Start::Emptied
+        } else {
+            let time = next_entry.strip_prefix(EMPTY_AT).and_then(|time| time.parse().ok());
+            time.map_or(Start::Settled, Start::EmptyAt)
+        };
         let (to, rest) = text.trim_end_matches(MAY_BE_EMPTY).split_once(" at ")?;
         let mut rest = rest.split(" leaving ");
         let at = rest.next()?.parse().ok()?;
         let left = rest.next().filter(|token| token.len() <= TOKEN_BYTES_MAX).map(str::to_owned);
-        Some(Restore { to: to.parse().ok()?, at, left, may_be_empty })
+        Some(Restore { to: to.parse().ok()?, at, left, start })
     }
 }
 
@@ -56,7 +69,16 @@ pub struct History(BTreeSet<Restore>);
 
 impl History {
     pub fn parse(text: &str) -> History {
-        History(text.rsplit(", ").take(RESTORES_MAX).filter_map(Restore::parse).collect())
+        let mut restores = BTreeSet::new();
+        let mut next_entry = "";
+        for entry in text.rsplit(", ").take(2 * RESTORES_MAX) {
+            restores.extend(Restore::parse(entry, next_entry));
+            if restores.len() == RESTORES_MAX {
+                break;
+            }
+            next_entry = entry;
+        }
+        History(restores)
     }
 
     pub fn of(claim: &Value) -> History {
@@ -71,7 +93,7 @@ impl History {
     /// Notes when the claim was created, for another that replaces it. That may go back to this claim's data, and then
     /// has its backups from that time on. The note gives up nothing.
     pub fn with_creation(mut self, created: Option<Timestamp>) -> History {
-        self.0.extend(created.map(|at| Restore { at, to: at, left: None, may_be_empty: false }));
+        self.0.extend(created.map(|at| Restore::new(at, at)));
         self
     }
 
@@ -142,14 +164,9 @@ impl History {
         self.in_force().last().map(|restore| restore.to)
     }
 
-    /// Whether the oldest data that the claim has got may be that of an empty claim.
-    pub fn is_origin_in_doubt(&self) -> bool {
-        self.in_force().last().is_some_and(|restore| restore.may_be_empty)
-    }
-
-    /// Whether a claim that was created at this time has got an earlier claim's data, which is not in doubt.
-    pub fn has_filled(&self, created: Option<Timestamp>) -> bool {
-        self.origin().is_some_and(|origin| Some(origin) < created) && !self.is_origin_in_doubt()
+    /// The restore by which a claim that was created at this time has got the data of an earlier claim.
+    pub fn inheritance(&self, created: Option<Timestamp>) -> Option<&Restore> {
+        self.in_force().into_iter().find(|restore| Some(restore.to) < created)
     }
 
     /// The last restore, unless the other history has it too.
@@ -193,10 +210,11 @@ pub fn is_given_up(backup: &BackupStatus, claim: impl Fn(&str) -> Option<Value>)
 impl fmt::Display for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut entries = Vec::new();
-        for Restore { at, to, left, may_be_empty } in self.0.iter().skip(self.0.len().saturating_sub(RESTORES_MAX)) {
+        for Restore { at, to, left, start } in self.0.iter().skip(self.0.len().saturating_sub(RESTORES_MAX)) {
             let left = left.as_ref().map(|token| format!(" leaving {token}")).unwrap_or_default();
-            let doubt = if *may_be_empty { MAY_BE_EMPTY } else { "" };
+            let doubt = if *start == Start::Emptied { MAY_BE_EMPTY } else { "" };
             entries.push(format!("{to} at {at}{left}{doubt}"));
+            entries.extend(start.empty_at().map(|time| format!("{EMPTY_AT}{time}")));
         }
         f.write_str(&entries.join(", "))
     }
@@ -321,7 +339,31 @@ mod tests {
     }
 
     fn restore(to: i64, when: i64) -> Restore {
-        Restore { to: at(to), at: at(when), left: Some(format!("t{when}")), may_be_empty: false }
+        Restore { left: Some(format!("t{when}")), ..Restore::new(at(to), at(when)) }
+    }
+
+    #[test]
+    fn the_start_of_the_data_is_stored_beside_what_earlier_releases_read() {
+        let plain = Restore::new(at(2), at(3));
+        let text = "1970-01-01T00:00:02Z at 1970-01-01T00:00:03Z";
+        let fields = r#"{"at":"1970-01-01T00:00:03Z","to":"1970-01-01T00:00:02Z","left":null"#;
+        for (start, entry, field) in [
+            (Start::Settled, "", ""),
+            (Start::Emptied, " (may be empty)", r#","may_be_empty":true"#),
+            (Start::EmptyAt(at(1)), ", which began 1970-01-01T00:00:01Z", r#","empty_at":"1970-01-01T00:00:01Z""#),
+        ] {
+            let note = Restore { start, ..plain.clone() };
+            let history = History::default().with(note.clone());
+            assert_eq!(history.to_string(), format!("{text}{entry}"));
+            let longer = history.with(restore(0, 1)).with(restore(4, 5));
+            assert_eq!(History::parse(&longer.to_string()), longer);
+            let stored = format!("{fields}{field}}}");
+            assert_eq!(serde_json::to_string(&note).unwrap(), stored);
+            assert_eq!(serde_json::from_str::<Restore>(&stored).unwrap(), note);
+        }
+        let with_start = |when| Restore { start: Start::EmptyAt(at(1)), ..restore(2, when) };
+        let long = (10..100).map(with_start).fold(History::default(), History::with);
+        assert_eq!(History::parse(&long.to_string()).0, (68..100).map(with_start).collect());
     }
 
     fn given_up(history: &History) -> Vec<i64> {
@@ -335,14 +377,14 @@ mod tests {
         assert_eq!(given_up(&first), [2, 3, 4]);
         assert_eq!(given_up(&first.clone().with(restore(7, 9))), [2, 3, 4, 8]);
         assert_eq!(given_up(&first.clone().with(restore(4, 8))), [5, 6, 7]);
-        let returned = Restore { to: first.last_with("t5").unwrap(), at: at(8), left: None, may_be_empty: false };
+        let returned = Restore::new(first.last_with("t5").unwrap(), at(8));
         assert_eq!(given_up(&first.with(returned)), [5, 6, 7]);
     }
 
     #[test]
     fn a_successor_that_returns_to_the_first_data_has_all_its_backups() {
         let replaced = History::default().with_creation(Some(at(2))).with(restore(2, 5));
-        let returned = Restore { to: replaced.last_with("t5").unwrap(), at: at(8), left: None, may_be_empty: false };
+        let returned = Restore::new(replaced.last_with("t5").unwrap(), at(8));
         let history = replaced.with_creation(Some(at(5))).with(returned);
         assert_eq!((history.origin(), given_up(&history)), (Some(at(2)), vec![5, 6, 7]));
     }

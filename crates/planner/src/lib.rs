@@ -14,6 +14,7 @@ pub mod point;
 pub mod replacements;
 pub mod retention;
 pub mod selection;
+pub mod start;
 pub mod target;
 
 use stead_json::Value;

@@ -229,12 +229,12 @@ pub fn plan<'a>(points: &[&'a Point], claims: &Claims, is_wanted: &dyn Fn(&str) 
     plan
 }
 
-/// The claims for whose name some backup has an earlier claim.
+/// The claims that lack what some backup has of an earlier claim with their name.
 pub fn with_earlier_backup<'a>(points: &[&'a Point], claims: &Claims) -> BTreeSet<&'a str> {
     let mut found = BTreeSet::new();
     for point in points.iter().filter(|point| point.form == Form::Backup) {
         for name in point.held.keys().chain(point.listed.keys()) {
-            if !point.is_damaged_for(name) && claims.get(name).is_some_and(|claim| !claim.owns(point.saved(name))) {
+            if !point.is_damaged_for(name) && claims.get(name).is_some_and(|claim| claim.lacks(point.saved(name))) {
                 found.insert(name.as_str());
             }
         }

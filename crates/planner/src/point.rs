@@ -311,9 +311,7 @@ mod tests {
             "status": {"readyToUse": true, "creationTime": at(5000), "boundVolumeSnapshotContentName": "c"}});
         let content = |name: &str| (name == "c").then(|| json!({"status": {"creationTime": 5_600_000_000_i64}}));
         let undo = Point::of_snapshot(&snapshot, content).unwrap();
-        let history = History::default()
-            .with(Restore { to: at(1000), at: at(5700), left: None, may_be_empty: false })
-            .with(Restore { to: undo.time, at: at(9000), left: None, may_be_empty: false });
+        let history = History::default().with(Restore::new(at(1000), at(5700))).with(Restore::new(undo.time, at(9000)));
         assert!(!history.gives_up(at(5300)) && history.gives_up(at(5800)));
         assert_eq!(Point::of_snapshot(&snapshot, |_| None).unwrap().time, at(5000));
     }

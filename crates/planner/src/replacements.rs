@@ -3,11 +3,13 @@
 //! A program starts on an empty volume as readily as on its old one, and Stead cannot see whether it has copied its
 //! data from a peer. So the question stays open until the owner gives the claim older data, by a restore or an
 //! adoption, or sets [`MAY_START_EMPTY`]. Meanwhile `stead status` reports it, and the backups of that time never count
-//! as certain. A restore of such a backup answers nothing, and an undo takes an answer back.
+//! as certain. The question goes with the data: a claim that gets such a backup or volume is in question too, by its
+//! [`Start`]. An undo takes an answer back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
+use stead_api::creation;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolumeclaim::{ACCEPTED_AT, BIND_COMPLETED, BOUND_BY_CONTROLLER, MAY_START_EMPTY};
 use stead_kinds::statefulset::EMPTIED;
@@ -15,6 +17,7 @@ use stead_kinds::stead::set_backup::CopiedClaim;
 
 use crate::claims::{Claim, Claims};
 use crate::history::{History, RESTORED, Restore};
+use crate::start::Start;
 use crate::target::{SET, Target};
 
 /// The annotations from which [`Beginning::of`] and [`History::of`] learn what a claim has started with.
@@ -41,7 +44,9 @@ impl Beginning {
         let annotations = &claim["metadata"]["annotations"];
         let has_source = ["dataSource", "dataSourceRef"].iter().any(|field| claim["spec"][*field].is_object());
         let names_volume = annotations[BIND_COMPLETED].is_string() && annotations[BOUND_BY_CONTROLLER].is_null();
-        if (has_source || names_volume) && !History::of(claim).is_origin_in_doubt() {
+        // A restore or an adoption sets these fields too.
+        let inherited = History::of(claim).inheritance(creation::of(claim)).map(|restore| restore.start);
+        if (has_source || names_volume) && inherited.is_none_or(|start| start == Start::Settled) {
             Beginning::Intended
         } else if annotations[MAY_START_EMPTY] == "true" {
             let time = annotations[ACCEPTED_AT].as_str().and_then(|text| text.parse().ok());
@@ -54,28 +59,31 @@ impl Beginning {
     }
 }
 
-/// [`Claim::is_emptied`] for the object of a claim.
-pub fn is_emptied(claim: &Value) -> bool {
-    let created = stead_api::creation::of(claim);
-    Claim { created, beginning: Beginning::of(claim), history: History::of(claim), ..Claim::default() }.is_emptied()
+/// The annotations that a SetBackup records of a claim, so that [`Claim::start`] is the same for the saved one.
+pub fn annotations_to_save(claim: &Value) -> BTreeMap<String, String> {
+    let mut saved = BTreeMap::new();
+    for name in ANNOTATIONS {
+        saved.extend(claim["metadata"]["annotations"][name].as_str().map(|value| (name.to_owned(), value.to_owned())));
+    }
+    // The backup does not keep the claim's source.
+    let claim = Claim::alone(claim);
+    if claim.beginning == Beginning::Intended && !claim.is_heir() {
+        saved.insert(MAY_START_EMPTY.into(), "true".into());
+    }
+    saved
 }
 
 /// The note of a controller that gives a claim this volume of a SetBackup.
 pub fn restore_of(volume: &CopiedClaim, to: Timestamp, at: Timestamp) -> Restore {
     let claim = json!({"metadata": {"creationTimestamp": volume.created, "annotations": volume.annotations}});
-    Restore { to, at, left: None, may_be_empty: is_emptied(&claim) }
+    Restore { start: Claim::alone(&claim).start(), ..Restore::new(to, at) }
 }
 
-/// The claims whose question is open. `has_earlier_backup` says whether a backup has an earlier claim with that name.
+/// The claims whose question is open. `has_earlier_backup` says whether one [lacks](Claim::lacks) what a backup has.
 pub fn in_question<'a>(claims: &'a Claims, has_earlier_backup: &dyn Fn(&str) -> bool) -> BTreeSet<&'a str> {
     let mut open = BTreeSet::new();
-    for (name, claim) in claims.iter().filter(|(_, claim)| !claim.is_spare && !claim.is_filled()) {
-        let is_open = match claim.beginning {
-            Beginning::Unknown | Beginning::OfElasticSet => has_earlier_backup(name),
-            Beginning::Emptied => true,
-            Beginning::AcceptedAt(_) | Beginning::Intended => false,
-        };
-        if is_open {
+    for (name, claim) in claims {
+        if !claim.is_spare && is_open_alone(claim, || has_earlier_backup(name)) {
             open.insert(name.as_str());
         }
     }
@@ -93,9 +101,25 @@ pub fn in_question<'a>(claims: &'a Claims, has_earlier_backup: &dyn Fn(&str) -> 
     open
 }
 
+/// Whether the question of a claim is open, unless its application does without that data.
+pub fn is_open_alone(claim: &Claim, has_earlier_backup: impl FnOnce() -> bool) -> bool {
+    match claim.start() {
+        Start::Settled => false,
+        Start::EmptyAt(_) => has_earlier_backup(),
+        Start::Emptied => true,
+    }
+}
+
 /// Whether a backup of this time may have the claim before it was filled. `is_open` comes from [`in_question`].
 pub fn may_be_empty_at(time: Timestamp, claim: &Claim, is_open: bool) -> bool {
-    is_open || !claim.is_filled() && matches!(claim.beginning, Beginning::AcceptedAt(answer) if time < answer)
+    let Beginning::AcceptedAt(answer) = claim.beginning else { return is_open };
+    let is_filled = claim.inheritance().is_some_and(|restore| match restore.start {
+        Start::Settled => true,
+        // An answer after the restore shows that the claim may have needed more.
+        Start::EmptyAt(_) => answer < restore.at,
+        Start::Emptied => false,
+    });
+    is_open || !is_filled && time < answer
 }
 
 /// A claim that the replicas share is a group by itself.
@@ -119,11 +143,12 @@ fn first_members(claims: &Claims) -> BTreeMap<&Target, &str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::claims::SavedClaim;
 
     fn members() -> Claims {
         let application = Target::new(SET, "shop", "db");
-        let claim =
-            |ordinal| Claim { application: application.clone(), group: format!("db-{ordinal}"), ..Claim::default() };
+        let member = Claim { application, created: Some(Timestamp::UNIX_EPOCH), ..Claim::default() };
+        let claim = |ordinal| Claim { group: format!("db-{ordinal}"), ..member.clone() };
         [9, 10].map(|ordinal| (format!("data-{ordinal}"), claim(ordinal))).into()
     }
 
@@ -153,33 +178,63 @@ mod tests {
         assert!(is_open(emptied.clone()));
         let at = |second| Timestamp::from_second(second).unwrap();
         let after = |restores: &[(i64, i64)]| {
-            let add = |history: History, &(to, when)| {
-                history.with(Restore { to: at(to), at: at(when), left: None, may_be_empty: false })
-            };
+            let add = |history: History, &(to, when)| history.with(Restore::new(at(to), at(when)));
             Claim { created: Some(at(3)), history: restores.iter().fold(History::default(), add), ..emptied.clone() }
         };
         assert!(!is_open(after(&[(1, 6)])));
         assert!(is_open(after(&[(4, 6)])), "that backup is of the new claim");
         assert!(is_open(after(&[(1, 6), (5, 8)])), "the restore is undone");
-        let doubted = History::default().with(Restore { to: at(1), at: at(6), left: None, may_be_empty: true });
-        assert_eq!(History::parse(&doubted.to_string()), doubted);
+        let doubted = History::default().with(Restore { start: Start::Emptied, ..Restore::new(at(1), at(6)) });
         assert!(is_open(Claim { history: doubted, ..after(&[]) }), "that backup is of an earlier empty claim");
         assert!(!is_open(Claim { is_spare: true, ..emptied.clone() }));
         assert!(!is_open(Claim { beginning: Beginning::Intended, ..emptied }));
     }
 
+    /// The claim that a controller creates 20 seconds after this one, from the backup between them.
+    fn heir_of(claim: &Value) -> Value {
+        let created = creation::of(claim).unwrap();
+        let later = |seconds| created + jiff::SignedDuration::from_secs(seconds);
+        let annotations = Some(annotations_to_save(claim));
+        let volume = CopiedClaim { created: Some(created), annotations, ..CopiedClaim::default() };
+        let history = History::default().with(restore_of(&volume, later(10), later(20))).to_string();
+        json!({"metadata": {"creationTimestamp": later(20), "annotations": {RESTORED: history}}, "spec": {"dataSource": {}}})
+    }
+
     #[test]
-    fn a_controller_that_restores_an_emptied_claim_answers_nothing() {
+    fn the_question_goes_with_the_data_through_any_number_of_restores() {
         let at = |second| Timestamp::from_second(second).unwrap();
-        let beginning = |annotations: &[(&str, &str)]| {
-            let annotations = annotations.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
-            let volume = CopiedClaim { created: Some(at(1)), annotations: Some(annotations), ..CopiedClaim::default() };
-            let history = History::default().with(restore_of(&volume, at(2), at(3))).to_string();
-            Beginning::of(&json!({"metadata": {"annotations": {RESTORED: history}}, "spec": {"dataSource": {}}}))
+        let backup = |created, time| SavedClaim { created: Some(at(created)), time: at(time) };
+        let is_open = |claim: &Value, saved: SavedClaim| {
+            let claims = Claims::from([("data".into(), Claim::alone(claim))]);
+            !in_question(&claims, &|name| claims[name].lacks(saved)).is_empty()
         };
-        assert_eq!(beginning(&[]), Beginning::Intended);
-        assert_eq!(beginning(&[(EMPTIED, "then")]), Beginning::Unknown);
-        assert_eq!(beginning(&[(EMPTIED, "then"), (MAY_START_EMPTY, "true")]), Beginning::Intended);
+        // Whether it is open with a backup of an earlier claim, and with only its own.
+        for (annotations, spec, expected) in [
+            (json!({}), json!({}), [true, false]),
+            (json!({EMPTIED: "then"}), json!({}), [true, true]),
+            (json!({EMPTIED: "then", MAY_START_EMPTY: "true"}), json!({}), [false, false]),
+            (json!({}), json!({"dataSource": {}}), [false, false]),
+        ] {
+            let mut claim =
+                json!({"metadata": {"creationTimestamp": at(100), "annotations": annotations}, "spec": spec});
+            for _ in 0..4 {
+                assert_eq!([backup(1, 50), backup(100, 105)].map(|saved| is_open(&claim, saved)), expected, "{claim}");
+                claim = heir_of(&claim);
+            }
+        }
+    }
+
+    #[test]
+    fn a_backup_before_the_answer_counts_only_if_a_later_restore_has_filled_the_claim() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let may_be_empty = |restored_at, start| {
+            let history = History::default().with(Restore { start, ..Restore::new(at(2), at(restored_at)) });
+            let claim =
+                Claim { created: Some(at(3)), beginning: Beginning::AcceptedAt(at(7)), history, ..Claim::default() };
+            may_be_empty_at(at(2), &claim, false)
+        };
+        assert!(may_be_empty(5, Start::EmptyAt(at(1))) && may_be_empty(9, Start::Emptied));
+        assert!(!may_be_empty(9, Start::EmptyAt(at(1))) && !may_be_empty(5, Start::Settled));
     }
 
     #[test]

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use stead_api::Object;
-use stead_control::facts::{cluster, volume};
+use stead_control::facts::{cluster, volume, volume_start};
 use stead_control::names::{SET_BACKUP, SNAPSHOT_CONTENT, VOLUME};
 use stead_control::retained_backup;
-use stead_kinds::statefulset::EMPTIED;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupStatus, RetainedRecord};
-use stead_planner::claims::{SavedClaim, key_of, name_of};
+use stead_planner::claims::{Claim, SavedClaim, key_of, name_of};
 use stead_planner::history::Histories;
+use stead_planner::start::Start;
 use stead_planner::target::Target;
 use stead_store::Snapshot;
 use stead_transfer::repository::identity;
@@ -52,7 +52,7 @@ struct Retained {
     claim: String,
     /// See [`volume::made_for_claim_at`].
     made_at: Option<Timestamp>,
-    has_started_empty: bool,
+    start: Start,
 }
 
 impl Retained {
@@ -65,7 +65,7 @@ impl Retained {
             volume: object.key.name.to_string(),
             claim: name_of(&volume::claim_of(object)?),
             made_at: volume::made_for_claim_at(&value),
-            has_started_empty: object.meta.annotation(EMPTIED).is_some(),
+            start: volume_start::of(&value),
         })
     }
 
@@ -96,13 +96,13 @@ impl Search<'_> {
     /// Like a restore, this passes over the data that a restore had given up by then.
     fn last_backup(&self, claim: &str, end: Timestamp) -> Option<SavedClaim> {
         let history = self.histories.during(claim, ..end.min(self.created(claim)));
-        let emptied = || self.volumes.iter().filter(|one| one.claim == claim && one.has_started_empty);
+        let emptied = || self.volumes.iter().filter(|one| one.claim == claim && one.start == Start::Emptied);
         let counts = |time| time < end && !history.rejects(time) && !emptied().any(|one| one.was_in_use_at(time));
         self.backups.before(self.objects.get(&key_of(claim))?).find(|saved| counts(saved.time))
     }
 
     fn last_volume(&self, claim: &str, end: Timestamp) -> Option<&Retained> {
-        let mut with_data = self.volumes.iter().filter(|one| one.claim == claim && !one.has_started_empty);
+        let mut with_data = self.volumes.iter().filter(|one| one.claim == claim && one.start != Start::Emptied);
         with_data.rfind(|one| one.since <= end && one.made_at < Some(end))
     }
 
@@ -127,16 +127,33 @@ impl Search<'_> {
         generation
     }
 
-    /// When the claim with the latest data was made, if it had replaced yet another without getting that one's data.
+    /// When the latest data has started empty, if there is data from before that.
     fn earlier_replacement(&self, claim: &str, last: &Generation) -> Option<Timestamp> {
-        let made_at = if last.are_volumes_best() {
-            self.last_volume(claim, Timestamp::MAX)?.made_at?
+        let (created, own_start) = if last.are_volumes_best() {
+            let volume = self.last_volume(claim, Timestamp::MAX)?;
+            (volume.created?, volume.start)
         } else {
-            self.last_backup(claim, Timestamp::MAX)?.created?
+            let created = self.last_backup(claim, Timestamp::MAX)?.created?;
+            (created, Start::EmptyAt(created))
         };
-        let has_earlier_data = self.last_backup(claim, made_at).is_some() || self.last_volume(claim, made_at).is_some();
-        let was_filled = self.histories.during(claim, made_at..self.created(claim)).has_filled(Some(made_at));
-        (has_earlier_data && !was_filled).then_some(made_at)
+        let history = self.histories.during(claim, created..self.created(claim));
+        let empty_at = match history.inheritance(Some(created)).map_or(own_start, |restore| restore.start) {
+            Start::Settled => return None,
+            Start::EmptyAt(time) => time,
+            Start::Emptied => created,
+        };
+        self.has_data_before(claim, empty_at).then_some(empty_at)
+    }
+
+    /// The same for the data that the claim has got by a restore or an adoption.
+    fn inherited_replacement(&self, claim: &str) -> Option<Timestamp> {
+        let object = self.objects.get(&key_of(claim))?;
+        let empty_at = Claim::alone(&object.value()).inheritance()?.start.empty_at()?;
+        self.has_data_before(claim, empty_at).then_some(empty_at)
+    }
+
+    fn has_data_before(&self, claim: &str, time: Timestamp) -> bool {
+        self.last_backup(claim, time).is_some() || self.last_volume(claim, time).is_some()
     }
 }
 
@@ -148,7 +165,8 @@ impl Remains {
         let last = search.generation_before(&Times::new());
         let mut ends = Times::new();
         for claim in claims {
-            ends.extend(search.earlier_replacement(claim, &last).map(|time| (claim.to_owned(), time)));
+            let replacements = [search.earlier_replacement(claim, &last), search.inherited_replacement(claim)];
+            ends.extend(replacements.into_iter().flatten().min().map(|time| (claim.to_owned(), time)));
         }
         let earlier = ends.values().min().map(|time| (*time, search.generation_before(&ends)));
         Remains { last, earlier }
@@ -158,7 +176,7 @@ impl Remains {
         let mut way_back = self.last.way_back(application, has_other_replicas);
         if let Some((time, earlier)) = &self.earlier {
             way_back = format!(
-                "the claim before this one was made anew too, at {time:.0}. If that one had your data, {way_back}. \
+                "a claim before this one was made anew too, at {time:.0}. If that one had your data, {way_back}. \
                  If it had stayed empty, {}",
                 earlier.way_back(application, has_other_replicas)
             );
@@ -267,9 +285,14 @@ impl BackupTimes {
         self.0.entry(claim).or_default().insert(saved.time, saved);
     }
 
-    /// The last one that has an earlier claim with this name.
-    pub fn last_before(&self, claim: &Object) -> Option<Timestamp> {
-        self.before(claim).next().map(|saved| saved.time)
+    /// Whether one has an earlier claim with this name.
+    pub fn has_earlier(&self, claim: &Object) -> bool {
+        self.before(claim).next().is_some()
+    }
+
+    /// Whether one has data that this claim [lacks](Claim::lacks).
+    pub fn has_more_than(&self, name: &str, claim: &Claim) -> bool {
+        self.0.get(name).is_some_and(|times| times.values().any(|saved| claim.lacks(*saved)))
     }
 
     /// Those that have an earlier claim with this name, the last one first.

@@ -3,14 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use stead_api::Object;
 use stead_control::names::CLAIM;
 use stead_kinds::persistentvolumeclaim::MAY_START_EMPTY;
 use stead_kinds::statefulset::EMPTIED;
 use stead_planner::application;
-use stead_planner::claims::{Claim, Claims, KINDS, claims_in, key_of};
-use stead_planner::history::{History, RESTORED};
-use stead_planner::replacements::{in_question, may_be_empty_at};
+use stead_planner::claims::{Claim, Claims, KINDS, claims_in, key_of, name_of};
+use stead_planner::history::RESTORED;
+use stead_planner::replacements::{in_question, is_open_alone, may_be_empty_at};
 use stead_planner::target::Target;
 use stead_store::Snapshot;
 
@@ -70,23 +69,23 @@ impl Question {
 /// The open questions of a namespace, or with "" of all.
 pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> Vec<Question> {
     let backup_times = BackupTimes::of(objects, namespace, sightings);
-    let has_earlier_backup = |claim: &Object| backup_times.last_before(claim).is_some();
     let mut namespaces = BTreeSet::new();
     // Finding the applications of a namespace costs more than this look at its claims.
     for claim in objects.list(CLAIM, namespace) {
-        let history = claim.meta.annotation(RESTORED).map(History::parse).unwrap_or_default();
-        let is_answered =
-            history.has_filled(claim.meta.created()) || claim.meta.annotation(MAY_START_EMPTY) == Some("true");
-        if !is_answered && (claim.meta.annotation(EMPTIED).is_some() || has_earlier_backup(claim)) {
+        let has_mark = [EMPTIED, RESTORED].iter().any(|name| claim.meta.annotation(name).is_some());
+        if !has_mark && !backup_times.has_earlier(claim) {
+            continue;
+        }
+        let alone = Claim::alone(&claim.value());
+        if is_open_alone(&alone, || backup_times.has_more_than(&name_of(&claim.key), &alone)) {
             namespaces.insert(&*claim.key.namespace);
         }
     }
     let mut all = Vec::new();
     for namespace in namespaces {
         let claims = claims_in(&application::in_namespace(objects, namespace, KINDS));
-        let last_backup = |name: &str| backup_times.last_before(objects.get(&key_of(name))?);
         let mut by_application: BTreeMap<&Target, Vec<&str>> = BTreeMap::new();
-        for name in in_question(&claims, &|name| last_backup(name).is_some()) {
+        for name in in_question(&claims, &|name| backup_times.has_more_than(name, &claims[name])) {
             by_application.entry(claims[name].whole()).or_default().push(name);
         }
         for (application, names) in by_application {

@@ -90,8 +90,7 @@ fn a_failed_drill_leaves_a_doubt_on_later_points_until_one_passes_or_a_restore_f
     let points = [drilled(2, DrillResult::Failed), point(6, ALL), drilled(7, DrillResult::Passed), point(8, ALL)];
     assert_eq!(outline(&points[..2], &one, ALL), "data-0@6(AfterFailedDrill)");
     assert_eq!(outline(&points, &one, ALL), "data-0@8");
-    one.get_mut("data-0").unwrap().history =
-        History::default().with(Restore { to: at(1), at: at(5), left: None, may_be_empty: false });
+    one.get_mut("data-0").unwrap().history = History::default().with(Restore::new(at(1), at(5)));
     assert_eq!(outline(&points[..2], &one, ALL), "data-0@6");
 }
 
@@ -170,7 +169,7 @@ fn a_backup_in_the_second_of_a_replacement_belongs_to_the_claim_that_it_has() {
     assert!(!may_be_empty(5600, none(), backup(5300, Some(5600))), "the node's clock was behind");
     assert!(!may_be_empty(5600, none(), backup(5900, Some(5000))), "an earlier release has taken the backup");
     assert!(!may_be_empty(5600, none(), backup(5000, None)), "a volume has noted only the second");
-    let restored = |to| none().with(Restore { to: ms(to), at: ms(8000), left: None, may_be_empty: false });
+    let restored = |to| none().with(Restore::new(ms(to), ms(8000)));
     assert!(!may_be_empty(5600, restored(5300), backup(5300, Some(1000))));
     assert!(may_be_empty(5600, restored(5900), backup(5300, Some(1000))), "it has gone back to its own backup");
     assert!(may_be_empty(5600, restored(5900), backup(5000, Some(1000))));
@@ -178,7 +177,7 @@ fn a_backup_in_the_second_of_a_replacement_belongs_to_the_claim_that_it_has() {
 
 #[test]
 fn the_restores_of_earlier_claims_give_up_backups_and_prove_none_to_be_the_heirs() {
-    let restore = |to, when| Restore { to: at(to), at: at(when), left: None, may_be_empty: false };
+    let restore = |to, when| Restore::new(at(to), at(when));
     let noted = History::default().with(restore(1, 3)).with(restore(6, 9));
     let mut one = claims("db", "data-0");
     one.get_mut("data-0").unwrap().created = Some(at(8));
@@ -188,7 +187,7 @@ fn the_restores_of_earlier_claims_give_up_backups_and_prove_none_to_be_the_heirs
 
 #[test]
 fn an_adoption_of_unknown_age_does_not_revive_what_a_restore_has_given_up() {
-    let restore = |to, when| Restore { to: at(to), at: at(when), left: None, may_be_empty: false };
+    let restore = |to, when| Restore::new(at(to), at(when));
     let mut one = claims("db", "data-0");
     one.get_mut("data-0").unwrap().history = History::default().with(restore(1, 3)).with(restore(0, 4));
     assert_eq!(outline(&[point(1, ALL), point(2, ALL)], &one, ALL), "data-0@1(Undone) 2:Undone");
@@ -200,8 +199,7 @@ fn an_earlier_claim_of_the_name_counts_only_if_it_was_restored() {
     let mut one = claims("db", "data-0");
     one.get_mut("data-0").unwrap().created = Some(at(5));
     assert_eq!(outline(&points, &one, ALL), "data-0:lost 2:OfEarlierClaim");
-    one.get_mut("data-0").unwrap().history =
-        History::default().with(Restore { to: at(1), at: at(5), left: None, may_be_empty: false });
+    one.get_mut("data-0").unwrap().history = History::default().with(Restore::new(at(1), at(5)));
     assert_eq!(outline(&points[..1], &one, ALL), "data-0@1");
     assert_eq!(outline(&points, &one, ALL), "data-0@1 2:Undone");
     assert_eq!(outline(&points[1..], &one, ALL), "data-0@2(Undone)");
@@ -224,8 +222,7 @@ fn replicas_that_come_from_different_points_are_named() {
         Vec::from_iter(plan.splits.iter().map(|one| (one.claim.clone(), one.older.time, one.newer.time, one.why)))
     };
     assert_eq!(splits(&all, ALL), []);
-    all.get_mut("wal-0").unwrap().history =
-        History::default().with(Restore { to: at(1), at: at(5), left: None, may_be_empty: false });
+    all.get_mut("wal-0").unwrap().history = History::default().with(Restore::new(at(1), at(5)));
     assert_eq!(splits(&all, ALL), [("data-0".to_owned(), at(1), at(2), Some(Doubt::Undone))]);
     assert_eq!(splits(&all, "data-0 wal-0"), []);
     assert_eq!(outline(&points, &all, "data-1"), "data-1@2(UndoneForPeer) wal-1@2(UndoneForPeer)");

@@ -156,7 +156,7 @@ fn after_accident(backups: &[(i64, [i64; 2])], restores: &[(i64, i64)]) -> Strin
     }
     let mut notes = Notes::new();
     for &(to, when) in restores {
-        let history = History::default().with(Restore { to: at(to), at: at(when), left: None, may_be_empty: false });
+        let history = History::default().with(Restore::new(at(to), at(when)));
         notes.extend(history.clone().notes("", "default/data-db-0").chain(history.notes("", "default/data-db-1")));
     }
     let sightings = Sightings { histories: Histories::default().with_own(&notes), ..Sightings::default() };

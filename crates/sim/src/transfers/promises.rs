@@ -175,12 +175,7 @@ impl Run {
         let oldest =
             points.iter().filter(|point| !claim.history.gives_up(point.time)).min_by_key(|point| point.time)?;
         let chosen = plan(&[oldest], &live, &|name| names.contains(&name));
-        let history: History = claim.history.clone().with(Restore {
-            to: oldest.time,
-            at: self.world.now,
-            left: None,
-            may_be_empty: false,
-        });
+        let history: History = claim.history.clone().with(Restore::new(oldest.time, self.world.now));
         for name in names {
             let data = self.restored(&chosen, name)?.clone();
             let volume = self.volume_of(name);

@@ -217,7 +217,7 @@ impl Unpacked {
 /// The backups since the checkpoint have data that the reset gives up.
 fn restores_of(manifest: &Manifest) -> BTreeMap<String, Restore> {
     let to = manifest.time.unwrap_or(jiff::Timestamp::UNIX_EPOCH);
-    let restore = Restore { to, at: stead_io::clock::now(), left: None, may_be_empty: false };
+    let restore = Restore::new(to, stead_io::clock::now());
     let replaced = manifest.volumes.iter().filter(|volume| volume.member.is_some() && volume.path.is_none());
     replaced.map(|volume| (volume.name.clone(), restore.clone())).collect()
 }

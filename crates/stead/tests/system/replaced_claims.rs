@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use serde_json::json;
 
 use crate::cluster::Cluster;
-use crate::plans::refused;
+use crate::plans::{agree, refused};
 use crate::sets;
 
 const RETAIN: &str = r#"{"spec": {"persistentVolumeReclaimPolicy": "Retain"}}"#;
@@ -440,6 +440,100 @@ fn a_restore_of_an_earlier_empty_claim_answers_nothing() {
     }
     let status = cluster.stead("status").out;
     let way_back = status.split("If it had stayed empty, `").nth(1).unwrap().split('`').next().unwrap();
+    cluster.sh(&format!("{way_back} --yes --data-dir data")).ok();
+    cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/orders");
+    cluster.eventually("stead status --check --data-dir data");
+}
+
+/// The claim of the first member after a reinstallation, which has only the file `nothing`, and a local backup of it.
+fn reinstalled(name: &str) -> (Cluster, String) {
+    let cluster = protected(name);
+    cluster.kubectl("delete namespace shop").ok();
+    install(&cluster);
+    cluster.kubectl("-n shop annotate pvc data-db-1 stead.local/may-start-empty=true").ok();
+    cluster.kubectl("-n shop exec db-0 -- touch /data/nothing").ok();
+    cluster.stead("backup sts/db -n shop").ok();
+    let backup = cluster.value("setbackups -n shop", "{.items[0].metadata.name}");
+    (cluster, backup)
+}
+
+/// Returns the retained volume of the first member.
+fn lose_first_claim(cluster: &Cluster, file: &str) -> String {
+    let volume = cluster.value("pvc data-db-0 -n shop", "{.spec.volumeName}");
+    cluster.kubectl(&format!("patch pv {volume} -p '{RETAIN}'")).ok();
+    cluster.sh("kubectl -n shop delete pvc data-db-0 --wait=false && kubectl -n shop delete pod db-0").ok();
+    cluster.eventually(&format!("kubectl -n shop exec db-0 -- test ! -e /data/{file}"));
+    volume
+}
+
+#[track_caller]
+fn is_still_asked(cluster: &Cluster) {
+    cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/nothing");
+    assert!(advice(cluster, "kubectl").contains(" pvc data-db-0 "));
+}
+
+#[test]
+fn no_restore_of_an_unanswered_reinstallation_answers_it() {
+    let (cluster, empty) = &reinstalled("reinstallation-restored");
+    cluster.stead("backup --to disk").ok();
+    let of_cluster = "stead backups -o json --data-dir data | jq -r 'last(.. | .name? // empty)'";
+    let of_cluster = cluster.sh(of_cluster).ok().trim().to_owned();
+    let snapshot = json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshot",
+        "metadata": {"name": "by-hand", "namespace": "shop"}, "spec": {"source": {"persistentVolumeClaimName": "data-db-0"}}});
+    cluster.apply(&snapshot.to_string());
+    cluster.wait("volumesnapshot/by-hand -n shop", "jsonpath={.status.readyToUse}=true");
+    lose_first_claim(cluster, "nothing");
+    cluster.stead(&format!("restore sts/db -n shop --backup {empty} --yes")).ok();
+    is_still_asked(cluster);
+    lose_first_claim(cluster, "nothing");
+    agree(cluster, "restore pvc/data-db-0 -n shop --backup by-hand --yes");
+    is_still_asked(cluster);
+    cluster.kubectl("-n shop delete sts/db pvc/data-db-0 pvc/data-db-1").ok();
+    let restore = json!({"apiVersion": "stead.local/v1", "kind": "SetRestore",
+        "metadata": {"name": "db", "namespace": "shop"}, "spec": {"backup": empty}});
+    cluster.apply(&restore.to_string());
+    is_still_asked(cluster);
+
+    cluster.kubectl("delete namespace shop").ok();
+    cluster.stead(&format!("restore ns/shop --backup {of_cluster} --yes")).ok();
+    is_still_asked(cluster);
+    cluster.wait("sts/db -n shop", "condition=RolloutComplete");
+    cluster.sh(&advice(cluster, "kubectl")).ok();
+    cluster.stead("backup sts/db -n shop --to disk").ok();
+    lose_first_claim(cluster, "nothing");
+    cluster.sh(&advice(cluster, "stead volume adopt").replace("adopt", "adopt --yes --data-dir data")).ok();
+    cluster.eventually("stead status --check --data-dir data");
+}
+
+#[test]
+fn no_adoption_of_an_empty_volume_answers_for_its_claim() {
+    let (cluster, _) = &reinstalled("empty-adopted");
+    let unmarked = lose_first_claim(cluster, "nothing");
+    cluster.kubectl("-n shop exec db-0 -- touch /data/nothing /data/marked").ok();
+    let marked = lose_first_claim(cluster, "nothing");
+    let adopt = |volume: &str| {
+        let said = cluster.stead(&format!("volume adopt {volume} --yes 2>&1")).ok();
+        assert!(said.contains("lack"), "{said}");
+        is_still_asked(cluster);
+    };
+    for volume in [&unmarked, &marked, &unmarked, &marked] {
+        adopt(volume);
+    }
+    cluster.sh("kubectl -n shop scale sts db --replicas 0 && kubectl -n shop delete pvc data-db-0").ok();
+    cluster.wait(&format!("pv/{marked}"), "jsonpath={.status.phase}=Released");
+    cluster.stead(&format!("volume adopt {unmarked}")).ok();
+    cluster.kubectl("-n shop scale sts db --replicas 2").ok();
+    is_still_asked(cluster);
+
+    // Of these orphans, only the first is in a backup.
+    cluster.kubectl(&format!("delete pv {marked}")).ok();
+    adopt(&marked);
+    cluster.kubectl(&format!("delete pv {unmarked}")).ok();
+    adopt(&unmarked);
+
+    let status = cluster.stead("status").out;
+    let way_back =
+        status.split('`').rfind(|text| text.starts_with("stead restore") && text.contains("--before")).expect(&status);
     cluster.sh(&format!("{way_back} --yes --data-dir data")).ok();
     cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/orders");
     cluster.eventually("stead status --check --data-dir data");

@@ -20,7 +20,7 @@ use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
 use stead_kinds::stead::repository::RepositoryStatus;
 use stead_planner::application::objects_of;
 use stead_planner::claims::{Claim, Claims, join_application, key_of};
-use stead_planner::history::{RESTORED, Restore};
+use stead_planner::history::RESTORED;
 use stead_planner::plan::{Doubt, PassedOver, Plan, Source, claims_of, plan};
 use stead_planner::point::{Form, MIXED, Point};
 use stead_planner::selection::{Objects, controller, uses_claim};
@@ -36,8 +36,6 @@ pub struct Assembly<'a> {
     pub catalog: &'a Catalog,
     pub claims: Claims,
     pub plan: Plan<'a>,
-    /// The claims that may be empty in their source.
-    pub doubtful: BTreeSet<String>,
     pub base: Option<&'a Entry>,
     pub contents: Contents,
     /// The entry of each volume that does not come from the base, by the volume's name.
@@ -89,7 +87,6 @@ impl Catalog {
         let mut assembly = Assembly {
             catalog: self,
             claims,
-            doubtful: self.emptied_claims(&plan).into_keys().cloned().collect(),
             plan,
             base,
             contents,
@@ -477,9 +474,8 @@ impl<'a> Assembly<'a> {
         }
         let mut history = self.claims[name].history.clone();
         if !is_store {
-            let may_be_empty = self.doubtful.contains(name);
             let left = self.catalog.retained.get(name).and_then(|all| Some(all.last()?.token.clone()));
-            history = history.with(Restore { to: point.time, at: stead_io::clock::now(), left, may_be_empty });
+            history = history.with(notes::change_to(Some(point.time), left, entry.start_of(name)));
         }
         if !history.is_empty() {
             claim["metadata"]["annotations"][RESTORED] = json!(history.to_string());

@@ -10,8 +10,9 @@ use stead_backup_format::manifest;
 use stead_backup_restic::{Access, Backup, Identity, Kind, Member, RECORD, Run, Task};
 use stead_control::facts::cluster;
 use stead_control::names::{EVENT, NODE};
-use stead_planner::claims::key_of;
-use stead_planner::point::Point;
+use stead_planner::claims::{Claim, key_of};
+use stead_planner::point::{Form, Point};
+use stead_planner::start::Start;
 use stead_planner::target::Target;
 use stead_store_disk::exported;
 use stead_transfer::saved::Saved;
@@ -55,6 +56,15 @@ impl Entry {
 
     pub fn is_local(&self) -> bool {
         matches!(self.holder, Holder::Snapshots(_))
+    }
+
+    /// How the data of a claim in it has started. A snapshot does not tell, so any older backup may have more.
+    pub fn start_of(&self, claim: &str) -> Start {
+        let saved = self.saved.as_ref().and_then(|saved| saved.objects.get(&key_of(claim)));
+        match saved {
+            Some(saved) if self.point.form == Form::Backup => Claim::alone(saved).start(),
+            _ => Start::EmptyAt(self.point.time),
+        }
     }
 
     pub fn place(&self) -> String {

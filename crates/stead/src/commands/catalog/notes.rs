@@ -13,6 +13,7 @@ use stead_json::{Value, json};
 use stead_kinds::persistentvolume::identity::Record;
 use stead_planner::claims::name_of;
 use stead_planner::history::{History, Notes, RESTORED, Restore};
+use stead_planner::start::Start;
 
 use super::local;
 use crate::commands::backup::identity;
@@ -36,13 +37,12 @@ pub fn token_of(volume: &Value) -> Option<String> {
 }
 
 /// The note that a claim gets the data of a time now, or with `None` data that none of its backups has.
-pub fn change_to(to: Option<Timestamp>, left: Option<String>) -> Restore {
-    Restore { to: to.unwrap_or(Timestamp::UNIX_EPOCH), at: stead_io::clock::now(), left, may_be_empty: false }
+pub fn change_to(to: Option<Timestamp>, left: Option<String>, start: Start) -> Restore {
+    Restore { to: to.unwrap_or(Timestamp::UNIX_EPOCH), at: stead_io::clock::now(), left, start }
 }
 
-/// See [`change_to`].
-pub fn add_to_claim(client: Client, claim: &Key, to: Option<Timestamp>, left: Option<String>) -> Result<()> {
-    extend_history(client, claim, History::default().with(change_to(to, left)))
+pub fn add_to_claim(client: Client, claim: &Key, note: Restore) -> Result<()> {
+    extend_history(client, claim, History::default().with(note))
 }
 
 pub fn extend_history(client: Client, claim: &Key, more: History) -> Result<()> {

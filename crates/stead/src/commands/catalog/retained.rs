@@ -92,7 +92,7 @@ mod tests {
             emptied(volume("last-empty", 7, "Released")),
         ];
         let all = by_claim(volumes.iter(), |volume| volume["metadata"]["name"] != "unsaved");
-        let history = History::default().with(change_to(None, Some("of-left".into())));
+        let history = History::default().with(change_to(None, Some("of-left".into()), Default::default()));
         let remarks = remarks(&all["shop/data"], "shop/data", &history);
         let named = Vec::from_iter(remarks.iter().filter_map(|remark| remark.split_once("adopt ")).map(|(_, end)| end));
         assert_eq!(named, ["first` uses it", "second` uses it", "last-empty` uses it"]);

@@ -50,7 +50,8 @@ pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Res
     keep_address(client, entry, &key_of(&asked.claim))?;
     // The pod cannot start before it has the lost volume, so it never sees claims of two moments.
     let take_along = || {
-        notes::add_to_claim(client, &key_of(&asked.claim), Some(backup.time), left.clone())?;
+        let note = notes::change_to(Some(backup.time), left.clone(), entry.start_of(&asked.claim));
+        notes::add_to_claim(client, &key_of(&asked.claim), note)?;
         let reserved = along.replace_files(|| Ok(()))?;
         if let Some(undo) = along.undo.as_ref().filter(|_| !asked.along.is_empty()) {
             complain!("the earlier files of {} are kept as {undo}; see `stead backups`", asked.along.join(" and "));

@@ -146,9 +146,7 @@ impl<'a> Work<'a> {
         let emptied = assembly.plan.later_members(&part_of(&catalog.live, &catalog.query.target));
         let mut fillings = BTreeMap::new();
         for (claim, entry) in &existing {
-            let is_doubtful = assembly.doubtful.contains(claim);
-            fillings
-                .insert(claim.clone(), if is_doubtful { Filling::FromDoubtful(entry) } else { Filling::From(entry) });
+            fillings.insert(claim.clone(), Filling::From(entry));
         }
         fillings.extend(emptied.iter().map(|(claim, time)| (claim.clone(), Filling::Empty(*time))));
         let emptied = BTreeSet::from_iter(emptied.into_keys());

@@ -9,7 +9,8 @@ use stead_backup_format::archive::Archive;
 use stead_backup_restic::{Access, Member, Run, Task};
 use stead_cli::flags::Restore;
 use stead_json::Value;
-use stead_planner::claims::{key_of, name_of};
+use stead_planner::claims::{Claim, key_of, name_of};
+use stead_planner::start::Start;
 use stead_planner::target::Target;
 use stead_transfer::saved::Saved;
 
@@ -28,8 +29,7 @@ pub struct ClaimData {
     /// The capacity of its volume.
     pub size: Value,
     pub time: Option<Timestamp>,
-    /// Whether the claim had replaced a deleted one, and may lack its data.
-    pub may_be_empty: bool,
+    pub start: Start,
     pub reader: Reader,
 }
 
@@ -87,7 +87,7 @@ impl ClaimData {
             is_block: None,
             size: Value::Null,
             time: Some(time),
-            may_be_empty: false,
+            start: Start::Settled,
             reader: Reader::Nothing,
         }
     }
@@ -102,7 +102,7 @@ impl ClaimData {
         };
         let data = ClaimData::of_saved(entry.saved.as_ref().context("the backup cannot be read")?, claim, reader)?;
         let is_block = if entry.point.form == stead_planner::point::Form::Backup { data.is_block } else { None };
-        Ok(ClaimData { time: Some(entry.point.time), is_block, ..data })
+        Ok(ClaimData { time: Some(entry.point.time), is_block, start: entry.start_of(claim), ..data })
     }
 
     fn of_saved(saved: &Saved, name: &str, reader: Reader) -> Result<ClaimData> {
@@ -119,7 +119,7 @@ impl ClaimData {
             is_block: Some(claim["spec"]["volumeMode"] == "Block"),
             size,
             time: saved.manifest.time,
-            may_be_empty: stead_planner::replacements::is_emptied(claim),
+            start: Claim::alone(claim).start(),
             reader,
         })
     }

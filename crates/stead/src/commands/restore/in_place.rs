@@ -58,8 +58,6 @@ pub struct InPlace<'a> {
 #[derive(Clone, Copy)]
 pub enum Filling<'a> {
     From(&'a Entry),
-    /// The claim may be empty in this backup.
-    FromDoubtful(&'a Entry),
     /// Its member has joined after this time.
     Empty(Timestamp),
 }
@@ -68,7 +66,6 @@ impl Filling<'_> {
     fn data(self, claim: &str) -> Result<ClaimData> {
         match self {
             Filling::From(entry) => ClaimData::of_entry(entry, claim),
-            Filling::FromDoubtful(entry) => Ok(ClaimData { may_be_empty: true, ..ClaimData::of_entry(entry, claim)? }),
             Filling::Empty(time) => Ok(ClaimData::nothing_at(time)),
         }
     }

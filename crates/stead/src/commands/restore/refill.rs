@@ -16,7 +16,7 @@ use stead_kinds::persistentvolume::ENFORCE_SIZE;
 use stead_kinds::persistentvolume::directory::{DIRECTORY_MADE, RESTORE_RUN, RESTORING};
 use stead_kinds::persistentvolume::identity::{NOTICE, Record};
 use stead_planner::claims::name_of;
-use stead_planner::history::{self, History};
+use stead_planner::start::Start;
 use stead_transfer::protocol::{Fetch, Order, Refill};
 use stead_transfer_io::refill::require_plain_directory;
 use stead_transfer_io::session::Session;
@@ -83,7 +83,7 @@ pub struct Fetched {
     session: Session,
     workspace: Option<workspace::Workspace>,
     time: Option<jiff::Timestamp>,
-    may_be_empty: bool,
+    start: Start,
 }
 
 /// The nodes of some claims admit no other restore of them until this is dropped, or its process ends.
@@ -211,7 +211,7 @@ impl Receiver {
             session: Session::of_command(client.data_dir, &node)?,
             workspace: None,
             time: data.time,
-            may_be_empty: data.may_be_empty,
+            start: data.start,
         };
         let order = match data.reader {
             Reader::Repository { access, backup } => {
@@ -240,8 +240,7 @@ impl Receiver {
         // A change of the object has its node record the new generation at once, so that the next backup has it.
         let annotations = json!({DIRECTORY_MADE: "true", LAST_RESTORE: now});
         client.patch_object(&self.volume_key, &json!({"metadata": {"annotations": annotations}}))?;
-        let note = history::Restore { may_be_empty: data.may_be_empty, ..notes::change_to(data.time, None) };
-        notes::extend_history(client, &self.claim, History::default().with(note))
+        notes::add_to_claim(client, &self.claim, notes::change_to(data.time, None, data.start))
     }
 }
 

@@ -1,6 +1,7 @@
 //! What an adoption adds to the history of a claim, which tells the backups of the chosen data from all others.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use anyhow::{Result, ensure};
 use jiff::Timestamp;
@@ -10,9 +11,10 @@ use stead_control::facts;
 use stead_control::facts::volume::retained_since;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::identity::{Record, State};
-use stead_planner::claims::name_of;
+use stead_planner::claims::{Claim, name_of};
 use stead_planner::history::{History, RESTORED, just_before};
 use stead_planner::point::Form;
+use stead_planner::start::Start;
 use stead_planner::target::Target;
 use stead_transfer::saved::volume_key;
 
@@ -25,7 +27,7 @@ use crate::commands::catalog::{Query, notes, read_or_mark};
 use crate::complain;
 
 /// The backups in which an adoption looks for its data.
-const RECORDS_MAX: usize = 100;
+pub const RECORDS_MAX: usize = 100;
 
 /// Whether a restore of the objects has found that the claim left the recorded copy after they were saved.
 fn names_left_copy(volume: &Value) -> bool {
@@ -35,24 +37,25 @@ fn names_left_copy(volume: &Value) -> bool {
 
 /// The note for the history of a claim that chooses among the copies of its volume.
 pub fn note_of_choice(client: Client, claim: &Key, chosen: &Data, volume: &Value, all: &[Data]) -> Result<History> {
-    let history = History::of(&client.object(claim)?.unwrap_or_default());
+    let own = Claim::alone(&client.object(claim)?.unwrap_or_default());
+    let history = &own.history;
     // Earlier releases have noted a copy as left when they restored it on its own node. A later backup disproves that.
     if let Some(left_at) = history.last_with(&chosen.token).filter(|_| chosen.kind == Kind::Claim)
         && last_backup_of(client, claim, chosen, Some(left_at), None).is_some()
     {
         return Ok(history.corrections_for(&chosen.token));
     }
-    Ok(note_of_change(&history, chosen, volume, all))
+    Ok(note_of_change(&own, chosen, volume, all))
 }
 
 /// It is empty if the claim keeps its data.
 ///
 /// The backups since the claim has left this copy have other data. If nobody knows when that was, all of them may.
-fn note_of_change(history: &History, chosen: &Data, volume: &Value, all: &[Data]) -> History {
+fn note_of_change(claim: &Claim, chosen: &Data, volume: &Value, all: &[Data]) -> History {
     // Restored objects can name a copy that the claim has left since. Taking the other one then changes nothing.
     let is_record_outdated =
         passed_over(chosen, all).any(|other| other.kind == Kind::Claim && other.is_given_up) || names_left_copy(volume);
-    let left_at = history.last_with(&chosen.token);
+    let left_at = claim.history.last_with(&chosen.token);
     let is_present = matches!(chosen.kind, Kind::Claim | Kind::Newer) || is_record_outdated && left_at.is_none();
     if is_present && !chosen.is_given_up {
         return History::default();
@@ -62,12 +65,27 @@ fn note_of_change(history: &History, chosen: &Data, volume: &Value, all: &[Data]
     } else {
         notes::token_of(volume)
     };
-    History::default().with(notes::change_to(left_at, left))
+    History::default().with(notes::change_to(left_at, left, claim.start()))
 }
 
-/// The history of a claim that is replaced, with the change to this data. A set may make the claim anew without it.
-pub fn inherited_history(client: Client, claim: &Key, chosen: &Data, chosen_volume: &Value) -> Result<History> {
-    let Some(predecessor) = client.object(claim)? else { return Ok(History::default()) };
+/// The history of the claim that is replaced, if any, with the change to this data. A set may make the claim anew
+/// without it.
+pub fn inherited_history(
+    client: Client,
+    claim: &Key,
+    chosen: &Data,
+    chosen_volume: &Value,
+    start: Start,
+) -> Result<History> {
+    let Some(predecessor) = client.object(claim)? else {
+        let released = release_of(chosen_volume);
+        let now = stead_io::clock::now();
+        let to = last_backup_of(client, claim, chosen, None, released).or(released).map_or(now, |to| to.min(now));
+        return Ok(History::default().with(notes::change_to(Some(to), None, start)));
+    };
+    if predecessor["spec"]["volumeName"] == *chosen.directory {
+        return Ok(History::default());
+    }
     let volume = client.object(&volume_key(&predecessor))?.unwrap_or_default();
     let history = History::of(&predecessor);
     let created = stead_api::creation::of(&predecessor);
@@ -81,7 +99,7 @@ pub fn inherited_history(client: Client, claim: &Key, chosen: &Data, chosen_volu
         let before_it = created.and_then(just_before).filter(|_| history.is_empty());
         to = last_backup_of(client, claim, chosen, None, release_of(chosen_volume).or(created)).or(before_it);
     }
-    Ok(history.with_creation(created).with(notes::change_to(to, notes::token_of(&volume))))
+    Ok(history.with_creation(created).with(notes::change_to(to, notes::token_of(&volume), start)))
 }
 
 /// The time of the data, if an interrupted adoption has found it. An orphan has got a new token since.
@@ -112,6 +130,17 @@ fn last_backup_of(
     })
 }
 
+/// The query for the backups of a claim, whose records are read into this directory.
+pub fn query_for(client: Client, claim: &Key, workspace: &Path) -> Result<Query> {
+    Ok(Query {
+        target: Target::claim(&name_of(claim)),
+        data_dir: client.data_dir.into(),
+        own: Some(identity::of_running(client.data_dir)?),
+        scratch: workspace.join(stead_backup_restic::RECORD),
+        ..Query::default()
+    })
+}
+
 fn search_backups(
     client: Client,
     claim: &Key,
@@ -120,13 +149,7 @@ fn search_backups(
     released: Option<Timestamp>,
 ) -> Result<Option<Timestamp>> {
     let workspace = workspace_with_server(client.data_dir)?;
-    let query = Query {
-        target: Target::claim(&name_of(claim)),
-        data_dir: client.data_dir.into(),
-        own: Some(identity::of_running(client.data_dir)?),
-        scratch: workspace.directory().join(stead_backup_restic::RECORD),
-        ..Query::default()
-    };
+    let query = query_for(client, claim, &workspace.directory())?;
     let mut catalog = backups::open(query.clone(), None)?;
     // Local backups record no token. After a backup with the token, a local one has this data too if it is of the same
     // claim or the same volume. An earlier adoption may have given the volume another claim.

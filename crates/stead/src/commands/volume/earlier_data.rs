@@ -1,24 +1,26 @@
-//! Warns before the adoption of a volume that has replaced another one, and may lack its data.
+//! Warns before the adoption of a volume or an orphan that may lack the data of an earlier claim.
 
 use anyhow::Result;
 use jiff::Timestamp;
 use stead_api::Key;
-use stead_backup_format::restore_notes;
 use stead_client::Client;
-use stead_control::facts::volume::{made_for_claim_at, retained_since};
+use stead_control::facts::volume::retained_since;
+use stead_control::facts::volume_start;
 use stead_control::names::VOLUME;
 use stead_json::Value;
 use stead_kinds::statefulset::EMPTIED;
 use stead_planner::claims::name_of;
-use stead_planner::history::Histories;
 use stead_planner::point::{Form, Point};
+use stead_planner::start::Start;
 use stead_planner::target::Target;
 
 use super::adopt::named_claim;
-use super::adoption_note::release_of;
-use crate::commands::backup::identity;
+use super::adoption_note::{RECORDS_MAX, query_for};
+use super::copies::Data;
+use crate::commands::backup::{identity, workspace_with_server};
 use crate::commands::backups;
-use crate::commands::catalog::Query;
+use crate::commands::catalog::entry::Holder;
+use crate::commands::catalog::{Query, read_or_mark};
 use crate::complain;
 
 pub fn warn(client: Client, volume: &Value) -> Result<()> {
@@ -29,14 +31,8 @@ pub fn warn(client: Client, volume: &Value) -> Result<()> {
         );
         return Ok(());
     }
-    // A reinstallation leaves no mark, and neither did earlier releases.
-    let Some(made_at) = made_for_claim_at(volume) else { return Ok(()) };
+    let Start::EmptyAt(made_at) = volume_start::of(volume) else { return Ok(()) };
     let claim = named_claim(volume);
-    let lifetime = made_at..release_of(volume).unwrap_or(Timestamp::MAX);
-    let histories = Histories::default().with_own(&restore_notes::for_advice(client.data_dir));
-    if histories.during(&name_of(&claim), lifetime).has_filled(Some(made_at)) {
-        return Ok(());
-    }
     let way_back = if let Some(earlier) = volume_before(client, &claim, name, made_at)? {
         format!("`stead volume adopt {earlier}` brings back an older volume")
     } else if has_backup_before(client, &claim, made_at) {
@@ -45,10 +41,44 @@ pub fn warn(client: Client, volume: &Value) -> Result<()> {
         return Ok(());
     };
     complain!(
-        "stead: {name} was made at {made_at:.0} in the place of an earlier volume, and may lack its data. If it had \
-         stayed empty, {way_back}"
+        "stead: {name} started empty at {made_at:.0} in the place of an earlier volume, and may lack its data. If \
+         it had stayed empty, {way_back}"
     );
     Ok(())
+}
+
+/// How the data of an orphan has started, which only a backup of it can tell. Without one, any backup may have more.
+pub fn examine_orphan(client: Client, claim: &Key, orphan: &Data) -> Start {
+    let name = &orphan.directory;
+    // The adoption reports a repository that does not answer.
+    let saved = start_in_backup(client, claim, orphan).ok().flatten();
+    let start = saved.unwrap_or(Start::EmptyAt(stead_io::clock::now()));
+    let what = match start {
+        Start::Settled => return start,
+        Start::EmptyAt(time) if !has_backup_before(client, claim, time) => return start,
+        Start::EmptyAt(_) if saved.is_none() => format!("no backup has {name}, so it"),
+        Start::EmptyAt(_) | Start::Emptied => format!("{name} started empty in the place of an earlier volume, and"),
+    };
+    complain!("stead: {what} may lack the data that `stead backups -n {}` shows for its claim", claim.namespace);
+    start
+}
+
+fn start_in_backup(client: Client, claim: &Key, orphan: &Data) -> Result<Option<Start>> {
+    let workspace = workspace_with_server(client.data_dir)?;
+    let query = query_for(client, claim, &workspace.directory())?;
+    let mut catalog = backups::open(query.clone(), None)?;
+    let name = name_of(claim);
+    for entry in catalog.entries.iter_mut().filter(|entry| entry.point.form == Form::Backup).take(RECORDS_MAX) {
+        read_or_mark(entry, &query)?;
+        let directory = match &entry.holder {
+            Holder::Snapshots(snapshots) => snapshots.of_claims.get(&name).map(|snapshot| &snapshot.volume),
+            _ => entry.saved.as_ref().and_then(|saved| saved.volume_of(&name)).map(|volume| &volume.name),
+        };
+        if directory == Some(&orphan.directory) {
+            return Ok(Some(entry.start_of(&name)));
+        }
+    }
+    Ok(None)
 }
 
 fn volume_before(client: Client, claim: &Key, own_name: &str, time: Timestamp) -> Result<Option<String>> {

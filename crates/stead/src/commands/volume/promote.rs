@@ -10,6 +10,7 @@ use stead_control::names::CLAIM;
 use stead_json::json;
 use stead_kinds::machine::FENCED;
 use stead_kinds::persistentvolume::replicas::{Promotion, RECORD, Replicas};
+use stead_planner::claims::Claim;
 use stead_planner::history::RESTORED;
 
 use crate::commands::catalog::notes;
@@ -46,8 +47,9 @@ pub fn run(asked: &Promote) -> Result<()> {
     let patch = json!({"metadata": {"resourceVersion": version, "annotations": {RECORD: next.text()}}});
     // Nobody knows since when this replica lacks writes, so each backup may have some that are now given up.
     let key = Key::new(CLAIM, namespace, name);
-    let history = client.object(&key)?.unwrap_or_default()["metadata"]["annotations"][RESTORED].take();
-    notes::add_to_claim(client, &key, None, None)?;
+    let claim = client.object(&key)?.unwrap_or_default();
+    let history = &claim["metadata"]["annotations"][RESTORED];
+    notes::add_to_claim(client, &key, notes::change_to(None, None, Claim::alone(&claim).start()))?;
     if let Err(error) = client.patch(&path, &patch) {
         // After any other failure the patch may have been applied.
         if error.code().is_some_and(|code| code < 500) {

@@ -123,10 +123,7 @@ fn is_about_to_vanish(view: &View, claim: &Object) -> bool {
 }
 
 fn copied(claim: &Object, volume: &Object) -> CopiedClaim {
-    let mut annotations = BTreeMap::new();
-    for name in stead_planner::replacements::ANNOTATIONS {
-        annotations.extend(claim.meta.annotation(name).map(|value| (name.to_owned(), value.to_owned())));
-    }
+    let annotations = stead_planner::replacements::annotations_to_save(&claim.value());
     CopiedClaim {
         claim: claim.key.name.to_string(),
         created: claim.meta.created(),

@@ -7,15 +7,12 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use stead_api::Object;
 use stead_apiserver::admission::default_storage_class;
 use stead_json::json;
-use stead_kinds::defaulting::put;
-use stead_kinds::statefulset::EMPTIED;
-use stead_planner::replacements::is_emptied;
 
 use super::{directory, nfs, reservation};
 use crate::controllers::storage::volume::search::{find_volume, promised, reserved};
 use crate::facts::names::{CLAIM, DIRECTORY_PROVISIONER, VOLUME};
 use crate::facts::volume::{VOLUME_PROTECTION, class_name, volume_name};
-use crate::facts::{self, finalizers, matching};
+use crate::facts::{self, finalizers, matching, volume_start};
 use crate::plan::lookup::{binds_for_first_consumer, claim_of_volume};
 use crate::plan::{Note, Plan, View};
 
@@ -61,7 +58,7 @@ pub fn reconcile(view: &View, volume: &Arc<Object>) -> Plan {
             bound if bound == *volume.key.name => {
                 set_phase(volume, "Bound", &mut plan);
                 if plan.actions.is_empty() {
-                    mark_if_emptied(volume, claim, &mut plan);
+                    record_start(volume, claim, &mut plan);
                 }
             }
             none if none.is_empty() => {}
@@ -72,14 +69,11 @@ pub fn reconcile(view: &View, volume: &Arc<Object>) -> Plan {
 }
 
 /// The volume may outlast its claim, and must then not pass for the one with the earlier data.
-fn mark_if_emptied(volume: &Object, claim: &Object, plan: &mut Plan) {
-    // A set also marks a claim that then gets an adopted volume.
-    let is_made_for_claim = directory::is_directory(volume) && volume.key.name.contains(&*claim.meta.uid);
-    let mark = claim.meta.annotation(EMPTIED).filter(|_| is_made_for_claim && is_emptied(&claim.value()));
-    if mark != volume.meta.annotation(EMPTIED) {
-        let mut value = volume.value();
-        put(&mut value["metadata"]["annotations"], EMPTIED, mark.map(|time| json!(time)));
-        plan.update(VOLUME, value);
+fn record_start(volume: &Object, claim: &Object, plan: &mut Plan) {
+    if directory::is_directory(volume)
+        && let Some(changed) = volume_start::with_start_of(volume.value(), &claim.value())
+    {
+        plan.update(VOLUME, changed);
     }
 }
 
