@@ -142,6 +142,10 @@ fn of_namespace(
         add_drills(set, &drills_of(&set.claims[0].name, role));
         let first = steps::of_set(objects, places, set, &own);
         set.steps.splice(..0, first);
+        // No backup can begin, and the problem of its pod says what to do.
+        if without_claim.contains_key(set.name.as_str()) {
+            set.steps.clear();
+        }
     }
     let mut subjects = Vec::from_iter(sets.into_values().chain(others));
     for subject in &mut subjects {

@@ -57,6 +57,9 @@ pub struct Data {
     /// When it has started empty in the place of a deleted claim's volume, unless its owner has accepted that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub emptied: Option<String>,
+    /// Whether it is released with the policy Delete, and stays only for a pod that still runs on it.
+    #[serde(skip)]
+    pub is_doomed: bool,
 }
 
 pub fn of_cluster(data_dir: &Path) -> Result<Vec<Data>> {
@@ -115,6 +118,7 @@ fn combine(objects: &Snapshot, listed: &BTreeMap<String, Vec<Holding>>) -> Vec<D
                 is_given_up: false,
                 is_confirmed: true,
                 emptied: None,
+                is_doomed: false,
             });
             data.is_confirmed = true;
             if let Some(identity) = &holding.identity {
@@ -168,6 +172,7 @@ fn expected_of(object: &Object) -> Vec<Data> {
         is_given_up: false,
         is_confirmed: false,
         emptied: object.meta.annotation(EMPTIED).map(str::to_owned),
+        is_doomed: value["status"]["phase"] == "Released" && spec["persistentVolumeReclaimPolicy"] == "Delete",
     };
     nodes.into_iter().map(data_on).collect()
 }
@@ -195,8 +200,9 @@ pub fn show_others(all: &[Data]) {
     for data in all.iter().filter(|data| data.kind != Kind::Claim) {
         let doubt = if data.is_confirmed { "" } else { " (unconfirmed)" };
         let beginning = if data.emptied.is_some() { " (started empty)" } else { "" };
+        let kind = if data.is_doomed { "to be deleted".into() } else { format!("{:?}", data.kind) };
         let cells = [
-            format!("{:?}{doubt}{beginning}", data.kind).to_lowercase(),
+            format!("{kind}{doubt}{beginning}").to_lowercase(),
             data.node.clone(),
             data.of.clone().unwrap_or("-".into()),
             data.generation.map_or("-".into(), |generation| generation.to_string()),
