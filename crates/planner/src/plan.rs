@@ -21,7 +21,7 @@ use crate::point::{Extent, Fate, Form, Loss, Point};
 use crate::replacements;
 use crate::target::{SET, Target};
 
-/// A plan names the last backup of so many earlier claims with one name.
+/// A plan names the last backup of so many earlier claims with one name: of the latest, and of the first ones.
 const EARLIER_CLAIMS_NAMED_MAX: usize = 3;
 const CLAIMS_NAMED_MAX: usize = 4;
 
@@ -369,10 +369,14 @@ impl<'a> Plan<'a> {
         // After two accidents in a row, the last claim before this one was empty, too.
         let mut creations = BTreeSet::new();
         let creation = |point: &Point| wanted().find_map(|member| point.claims.get(member.name)?.created);
-        for point in points.iter().filter(|point| !is_own(point)) {
-            if creations.len() < EARLIER_CLAIMS_NAMED_MAX && creations.insert(creation(point)) {
-                self.pass_over(point, application, Doubt::OfEarlierClaim);
-            }
+        let mut earlier =
+            Vec::from_iter(points.iter().filter(|point| !is_own(point) && creations.insert(creation(point))));
+        // After many, the data is that of the claim before all of them.
+        if earlier.len() > EARLIER_CLAIMS_NAMED_MAX {
+            earlier.drain(1..=earlier.len() - EARLIER_CLAIMS_NAMED_MAX);
+        }
+        for point in earlier {
+            self.pass_over(point, application, Doubt::OfEarlierClaim);
         }
     }
 
