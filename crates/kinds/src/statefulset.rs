@@ -25,9 +25,6 @@ use crate::{Behavior, Column, Hooks, Kind};
 /// On a claim: when its set has created it empty, in the place of one that was deleted. The volume of that claim has
 /// it too, until the claim gets older data or is accepted.
 pub const EMPTIED: &str = "stead.local/emptied";
-/// On a volume: when its data has started empty, or `never` if the owner has chosen or accepted that data. Without it,
-/// the data has started with the volume if that was made for its claim, and otherwise was chosen.
-pub const EMPTY_AT: &str = "stead.local/empty-at";
 
 pub const STATEFULSET: Kind = Kind {
     short: &["sts"],

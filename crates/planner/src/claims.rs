@@ -108,6 +108,7 @@ impl Claim {
         match (self.beginning, self.inheritance()) {
             (Beginning::AcceptedAt(_) | Beginning::Intended, _) => Start::Settled,
             (_, Some(restore)) => restore.start,
+            (Beginning::Copied(start), None) => start,
             (Beginning::Emptied, None) => Start::Emptied,
             (Beginning::Unknown | Beginning::OfElasticSet, None) => self.created.map_or(Start::Settled, Start::EmptyAt),
         }
@@ -115,7 +116,8 @@ impl Claim {
 
     /// Whether the saved data is of an earlier claim with its name, and its own data does not come from that.
     pub fn lacks(&self, saved: SavedClaim) -> bool {
-        match self.inheritance().map(|restore| restore.start) {
+        let copied = if let Beginning::Copied(start) = self.beginning { Some(start) } else { None };
+        match self.inheritance().map(|restore| restore.start).or(copied) {
             Some(Start::Settled) => false,
             Some(Start::EmptyAt(time)) => saved.created != Some(time) && saved.is_from_before(time),
             Some(Start::Emptied) | None => !self.owns(saved),
@@ -280,6 +282,7 @@ impl Search<'_> {
                 if spec["persistentVolumeClaimRetentionPolicy"]["whenScaled"] == "Delete"
                     && let Some(found) = self.found.get_mut(&name_of(claim))
                     && matches!(found.start(), Start::EmptyAt(_))
+                    && (found.is_heir() || found.beginning == Beginning::Unknown)
                 {
                     found.beginning = Beginning::OfElasticSet;
                 }

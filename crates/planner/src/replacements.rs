@@ -17,11 +17,11 @@ use stead_kinds::stead::set_backup::CopiedClaim;
 
 use crate::claims::{Claim, Claims};
 use crate::history::{History, RESTORED, Restore};
-use crate::start::Start;
+use crate::start::{DATA_START, Start};
 use crate::target::{SET, Target};
 
 /// The annotations from which [`Beginning::of`] and [`History::of`] learn what a claim has started with.
-pub const ANNOTATIONS: [&str; 4] = [EMPTIED, MAY_START_EMPTY, ACCEPTED_AT, RESTORED];
+pub const ANNOTATIONS: [&str; 5] = [EMPTIED, MAY_START_EMPTY, ACCEPTED_AT, RESTORED, DATA_START];
 
 /// What a claim's object says of the data that it has started with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,6 +33,8 @@ pub enum Beginning {
     OfElasticSet,
     /// Its set has created it empty, in the place of a deleted claim.
     Emptied,
+    /// Its owner has created it from a snapshot or a volume whose data had started so.
+    Copied(Start),
     /// Its owner has said at this time that it has what it needs.
     AcceptedAt(Timestamp),
     /// Its owner has created it with a source or a volume, or with the wish that it has neither.
@@ -46,11 +48,14 @@ impl Beginning {
         let names_volume = annotations[BIND_COMPLETED].is_string() && annotations[BOUND_BY_CONTROLLER].is_null();
         // A restore or an adoption sets these fields too.
         let inherited = History::of(claim).inheritance(creation::of(claim)).map(|restore| restore.start);
-        if (has_source || names_volume) && inherited.is_none_or(|start| start == Start::Settled) {
+        let copied = Start::noted_on(claim);
+        if (has_source || names_volume) && inherited.or(copied).is_none_or(|start| start == Start::Settled) {
             Beginning::Intended
         } else if annotations[MAY_START_EMPTY] == "true" {
             let time = annotations[ACCEPTED_AT].as_str().and_then(|text| text.parse().ok());
             time.map_or(Beginning::Intended, Beginning::AcceptedAt)
+        } else if let Some(start) = copied {
+            Beginning::Copied(start)
         } else if annotations[EMPTIED].is_string() {
             Beginning::Emptied
         } else {
@@ -73,10 +78,15 @@ pub fn annotations_to_save(claim: &Value) -> BTreeMap<String, String> {
     saved
 }
 
+/// How the data in this volume of a SetBackup had started.
+pub fn start_of(volume: &CopiedClaim) -> Start {
+    let claim = json!({"metadata": {"creationTimestamp": volume.created, "annotations": volume.annotations}});
+    Claim::alone(&claim).start()
+}
+
 /// The note of a controller that gives a claim this volume of a SetBackup.
 pub fn restore_of(volume: &CopiedClaim, to: Timestamp, at: Timestamp) -> Restore {
-    let claim = json!({"metadata": {"creationTimestamp": volume.created, "annotations": volume.annotations}});
-    Restore { start: Claim::alone(&claim).start(), ..Restore::new(to, at) }
+    Restore { start: start_of(volume), ..Restore::new(to, at) }
 }
 
 /// The claims whose question is open. `has_earlier_backup` says whether one [lacks](Claim::lacks) what a backup has.
@@ -214,6 +224,9 @@ mod tests {
             (json!({EMPTIED: "then"}), json!({}), [true, true]),
             (json!({EMPTIED: "then", MAY_START_EMPTY: "true"}), json!({}), [false, false]),
             (json!({}), json!({"dataSource": {}}), [false, false]),
+            (json!({DATA_START: "emptied"}), json!({"dataSource": {}}), [true, true]),
+            (json!({DATA_START: at(80)}), json!({"dataSource": {}}), [true, false]),
+            (json!({DATA_START: at(1)}), json!({"dataSource": {}}), [false, false]),
         ] {
             let mut claim =
                 json!({"metadata": {"creationTimestamp": at(100), "annotations": annotations}, "spec": spec});

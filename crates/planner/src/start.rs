@@ -1,10 +1,16 @@
-//! How the data of a claim has started. Each restore and adoption passes that on to the claim that gets the data.
+//! How the data of a claim has started. Each backup, snapshot and volume passes that on to the claim that gets the data.
 //!
 //! It is a fact about the saved claim alone, so its writer need not see any other backup. Whoever asks whether the data
 //! may be missing compares it with the backups that exist then.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use stead_json::{Value, json};
+
+/// The [`Start`] of a volume, of the content of a snapshot, and of a claim that its owner has created from one of them.
+pub const DATA_START: &str = "stead.local/data-start";
+const SETTLED: &str = "settled";
+const EMPTIED: &str = "emptied";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "Stored", into = "Stored")]
@@ -29,6 +35,24 @@ struct Stored {
 }
 
 impl Start {
+    /// Reads [`DATA_START`].
+    pub fn noted_on(object: &Value) -> Option<Start> {
+        match object["metadata"]["annotations"][DATA_START].as_str()? {
+            SETTLED => Some(Start::Settled),
+            EMPTIED => Some(Start::Emptied),
+            time => time.parse().ok().map(Start::EmptyAt),
+        }
+    }
+
+    /// The value of [`DATA_START`].
+    pub fn annotation(self) -> Value {
+        match self {
+            Start::Settled => json!(SETTLED),
+            Start::Emptied => json!(EMPTIED),
+            Start::EmptyAt(time) => json!(time),
+        }
+    }
+
     pub fn empty_at(self) -> Option<Timestamp> {
         if let Start::EmptyAt(time) = self { Some(time) } else { None }
     }

@@ -1,7 +1,7 @@
 //! Finds what is left of deleted claims, in retained volumes and backups, and says how to get it back.
 //!
 //! A name can have had several claims. Only a StatefulSet marks one that starts empty, so after a reinstallation Stead
-//! cannot tell which of them had the data. It then names both ways back, and leaves the choice to the owner.
+//! cannot tell which of them had the data. It then names a way back to each, and leaves the choice to the owner.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +14,7 @@ use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupStatus, RetainedRecord};
 use stead_planner::claims::{Claim, SavedClaim, key_of, name_of};
 use stead_planner::history::Histories;
+use stead_planner::replacements;
 use stead_planner::start::Start;
 use stead_planner::target::Target;
 use stead_store::Snapshot;
@@ -23,12 +24,15 @@ use crate::Sightings;
 
 /// The next advice names the others.
 const VOLUMES_NAMED_MAX: usize = 3;
+/// Of more earlier claims, the first ones are named, because the others have only what they got after an accident.
+const GENERATIONS_NAMED_MAX: usize = 3;
+const GENERATIONS_SEARCHED_MAX: usize = 32;
 
 #[derive(Debug)]
 pub struct Remains {
     last: Generation,
-    /// When the claim with the latest data was made, and what is left from before that.
-    earlier: Option<(Timestamp, Generation)>,
+    /// When the data of each generation has started empty, and what is left from before that. The latest comes first.
+    earlier: Vec<(Timestamp, Generation)>,
 }
 
 /// The latest data from before a time.
@@ -127,33 +131,25 @@ impl Search<'_> {
         generation
     }
 
-    /// When the latest data has started empty, if there is data from before that.
-    fn earlier_replacement(&self, claim: &str, last: &Generation) -> Option<Timestamp> {
-        let (created, own_start) = if last.are_volumes_best() {
-            let volume = self.last_volume(claim, Timestamp::MAX)?;
+    /// When the data of a generation has started empty, if there is data from before that.
+    fn earlier_replacement(&self, claim: &str, generation: &Generation, end: Timestamp) -> Option<Timestamp> {
+        let (created, own_start) = if generation.are_volumes_best() {
+            let volume = self.last_volume(claim, end)?;
             (volume.created?, volume.start)
         } else {
-            let created = self.last_backup(claim, Timestamp::MAX)?.created?;
-            (created, Start::EmptyAt(created))
+            let created = self.last_backup(claim, end)?.created?;
+            (created, self.backups.start_of(claim, created))
         };
-        let history = self.histories.during(claim, created..self.created(claim));
-        let empty_at = match history.inheritance(Some(created)).map_or(own_start, |restore| restore.start) {
+        let history = self.histories.during(claim, created..end.min(self.created(claim)));
+        let inherited = history.inheritance(Some(created)).filter(|_| own_start != Start::Settled);
+        let empty_at = match inherited.map_or(own_start, |restore| restore.start) {
             Start::Settled => return None,
             Start::EmptyAt(time) => time,
             Start::Emptied => created,
         };
-        self.has_data_before(claim, empty_at).then_some(empty_at)
-    }
-
-    /// The same for the data that the claim has got by a restore or an adoption.
-    fn inherited_replacement(&self, claim: &str) -> Option<Timestamp> {
-        let object = self.objects.get(&key_of(claim))?;
-        let empty_at = Claim::alone(&object.value()).inheritance()?.start.empty_at()?;
-        self.has_data_before(claim, empty_at).then_some(empty_at)
-    }
-
-    fn has_data_before(&self, claim: &str, time: Timestamp) -> bool {
-        self.last_backup(claim, time).is_some() || self.last_volume(claim, time).is_some()
+        let has_earlier_data =
+            self.last_backup(claim, empty_at).is_some() || self.last_volume(claim, empty_at).is_some();
+        (has_earlier_data && empty_at < end).then_some(empty_at)
     }
 }
 
@@ -162,24 +158,41 @@ impl Remains {
     pub fn of(objects: &Snapshot, backups: &BackupTimes, histories: &Histories, pods: &[Vec<&str>]) -> Remains {
         let claims = pods.concat();
         let search = Search { objects, backups, histories, pods, volumes: retained_volumes(objects, &claims) };
-        let last = search.generation_before(&Times::new());
         let mut ends = Times::new();
-        for claim in claims {
-            let replacements = [search.earlier_replacement(claim, &last), search.inherited_replacement(claim)];
-            ends.extend(replacements.into_iter().flatten().min().map(|time| (claim.to_owned(), time)));
+        let last = search.generation_before(&ends);
+        let mut earlier: Vec<(Timestamp, Generation)> = Vec::new();
+        while earlier.len() < GENERATIONS_SEARCHED_MAX {
+            let generation = earlier.last().map_or(&last, |(_, generation)| generation);
+            let mut replaced = Times::new();
+            for &claim in &claims {
+                let end = ends.get(claim).copied().unwrap_or(Timestamp::MAX);
+                replaced
+                    .extend(search.earlier_replacement(claim, generation, end).map(|time| (claim.to_owned(), time)));
+            }
+            let Some(&time) = replaced.values().min() else { break };
+            ends.append(&mut replaced);
+            earlier.push((time, search.generation_before(&ends)));
         }
-        let earlier = ends.values().min().map(|time| (*time, search.generation_before(&ends)));
         Remains { last, earlier }
     }
 
     pub fn way_back(&self, application: &Target, has_other_replicas: bool) -> String {
         let mut way_back = self.last.way_back(application, has_other_replicas);
-        if let Some((time, earlier)) = &self.earlier {
+        if let Some((time, _)) = self.earlier.first() {
             way_back = format!(
-                "a claim before this one was made anew too, at {time:.0}. If that one had your data, {way_back}. \
-                 If it had stayed empty, {}",
-                earlier.way_back(application, has_other_replicas)
+                "a claim before this one was made anew too, at {time:.0}. If that one had your data, {way_back}"
             );
+        }
+        let skipped = self.earlier.len().saturating_sub(GENERATIONS_NAMED_MAX);
+        for (index, (_, generation)) in self.earlier.iter().enumerate().skip(skipped) {
+            let condition = if index == 0 {
+                "it had stayed empty".to_owned()
+            } else if index == skipped {
+                format!("it and the {skipped} before it had stayed empty")
+            } else {
+                "that one was empty too".to_owned()
+            };
+            way_back += &format!(". If {condition}, {}", generation.way_back(application, has_other_replicas));
         }
         // Only the nodes know the directories whose PersistentVolume was deleted.
         way_back + "; `stead volume list` shows all that is left, also orphans and volumes that started empty"
@@ -244,9 +257,13 @@ fn retained_volumes(objects: &Snapshot, claims: &[&str]) -> Vec<Retained> {
     retained
 }
 
-/// The times of the backups with each claim, by `NAMESPACE/NAME`.
+/// The backups with each claim, by `NAMESPACE/NAME`.
 #[derive(Default)]
-pub struct BackupTimes(BTreeMap<String, BTreeMap<Timestamp, SavedClaim>>);
+pub struct BackupTimes {
+    times: BTreeMap<String, BTreeMap<Timestamp, SavedClaim>>,
+    /// What the SetBackups have recorded, which the listing of a repository does not show.
+    starts: BTreeMap<String, BTreeMap<SavedClaim, Start>>,
+}
 
 impl BackupTimes {
     pub fn of(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> BackupTimes {
@@ -277,12 +294,24 @@ impl BackupTimes {
     fn add_local(&mut self, namespace: &str, status: &BackupStatus) {
         let Some(time) = status.time() else { return };
         for volume in &status.volumes {
-            self.add(format!("{namespace}/{}", volume.claim), SavedClaim { time, created: volume.created });
+            let claim = format!("{namespace}/{}", volume.claim);
+            let saved = SavedClaim { time, created: volume.created };
+            if volume.annotations.is_some() {
+                self.starts.entry(claim.clone()).or_default().insert(saved, replacements::start_of(volume));
+            }
+            self.add(claim, saved);
         }
     }
 
     fn add(&mut self, claim: String, saved: SavedClaim) {
-        self.0.entry(claim).or_default().insert(saved.time, saved);
+        self.times.entry(claim).or_default().insert(saved.time, saved);
+    }
+
+    /// How the data had started that the claim of this name and creation had in its last backup.
+    fn start_of(&self, claim: &str, created: Timestamp) -> Start {
+        let mut recorded = self.starts.get(claim).into_iter().flatten();
+        let last = recorded.rfind(|(saved, _)| saved.created == Some(created));
+        last.map_or(Start::EmptyAt(created), |(_, start)| *start)
     }
 
     /// Whether one has an earlier claim with this name.
@@ -292,13 +321,13 @@ impl BackupTimes {
 
     /// Whether one has data that this claim [lacks](Claim::lacks).
     pub fn has_more_than(&self, name: &str, claim: &Claim) -> bool {
-        self.0.get(name).is_some_and(|times| times.values().any(|saved| claim.lacks(*saved)))
+        self.times.get(name).is_some_and(|times| times.values().any(|saved| claim.lacks(*saved)))
     }
 
     /// Those that have an earlier claim with this name, the last one first.
     fn before(&self, claim: &Object) -> impl Iterator<Item = SavedClaim> {
         let created = claim.meta.created();
-        let all = self.0.get(&name_of(&claim.key)).into_iter().flat_map(|times| times.values().rev().copied());
+        let all = self.times.get(&name_of(&claim.key)).into_iter().flat_map(|times| times.values().rev().copied());
         all.filter(move |saved| created.is_some_and(|created| saved.precedes(created)))
     }
 }

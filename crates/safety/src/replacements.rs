@@ -10,6 +10,7 @@ use stead_planner::application;
 use stead_planner::claims::{Claim, Claims, KINDS, claims_in, key_of, name_of};
 use stead_planner::history::RESTORED;
 use stead_planner::replacements::{in_question, is_open_alone, may_be_empty_at};
+use stead_planner::start::DATA_START;
 use stead_planner::target::Target;
 use stead_store::Snapshot;
 
@@ -72,7 +73,7 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
     let mut namespaces = BTreeSet::new();
     // Finding the applications of a namespace costs more than this look at its claims.
     for claim in objects.list(CLAIM, namespace) {
-        let has_mark = [EMPTIED, RESTORED].iter().any(|name| claim.meta.annotation(name).is_some());
+        let has_mark = [EMPTIED, RESTORED, DATA_START].iter().any(|name| claim.meta.annotation(name).is_some());
         if !has_mark && !backup_times.has_earlier(claim) {
             continue;
         }

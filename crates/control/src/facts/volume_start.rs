@@ -1,25 +1,19 @@
-//! What a volume records of the [`Start`] of its data, for an adoption after its claim is gone.
+//! What a volume records of the [`Start`] of its data, for the next claim that gets it.
 
-use stead_json::{Value, json};
+use stead_json::Value;
 use stead_kinds::defaulting::put;
-use stead_kinds::statefulset::{EMPTIED, EMPTY_AT};
+use stead_kinds::statefulset::EMPTIED;
 use stead_planner::claims::Claim;
-use stead_planner::start::Start;
+use stead_planner::start::{DATA_START, Start};
 
 use super::volume::made_for_claim_at;
 
-const NEVER: &str = "never";
-
+/// Without an annotation, the data has started with the volume if that was made for its claim.
 pub fn of(volume: &Value) -> Start {
-    let annotations = &volume["metadata"]["annotations"];
-    if annotations[EMPTIED].is_string() {
+    if volume["metadata"]["annotations"][EMPTIED].is_string() {
         return Start::Emptied;
     }
-    let empty_at = match annotations[EMPTY_AT].as_str() {
-        Some(text) => text.parse().ok(),
-        None => made_for_claim_at(volume),
-    };
-    empty_at.map_or(Start::Settled, Start::EmptyAt)
+    Start::noted_on(volume).or(made_for_claim_at(volume).map(Start::EmptyAt)).unwrap_or_default()
 }
 
 /// The volume with the start of the claim that it is bound to. `None` if it has that, as most do without a write.
@@ -30,20 +24,31 @@ pub fn with_start_of(mut volume: Value, claim: &Value) -> Option<Value> {
     // A set also marks a claim that then gets an adopted volume, whose data it knows nothing of.
     let marks = if is_made_for_claim { &claim["metadata"]["annotations"] } else { &before };
     let mark = marks.get(EMPTIED).filter(|_| own.is_emptied()).cloned();
-    let empty_at = match own.start() {
-        Start::Settled => is_made_for_claim.then(|| json!(NEVER)),
-        Start::EmptyAt(time) => (!is_made_for_claim || own.created != Some(time)).then(|| json!(time)),
-        Start::Emptied => mark.is_none().then(|| json!(own.created)),
+    let is_evident = match own.start() {
+        Start::Settled => !is_made_for_claim,
+        Start::EmptyAt(time) => is_made_for_claim && own.created == Some(time),
+        Start::Emptied => mark.is_some(),
     };
     let annotations = &mut volume["metadata"]["annotations"];
     put(annotations, EMPTIED, mark);
-    put(annotations, EMPTY_AT, empty_at);
+    put(annotations, DATA_START, (!is_evident).then(|| own.start().annotation()));
     (*annotations != before).then_some(volume)
+}
+
+/// The retained volume with a start that outlasts its `claimRef`, which a user clears to use it again.
+pub fn with_lasting_start(mut volume: Value) -> Option<Value> {
+    let start = of(&volume);
+    if Start::noted_on(&volume).is_some() || start.empty_at().is_none() {
+        return None;
+    }
+    volume["metadata"]["annotations"][DATA_START] = start.annotation();
+    Some(volume)
 }
 
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
+    use stead_json::json;
     use stead_kinds::persistentvolumeclaim::MAY_START_EMPTY;
     use stead_planner::history::{History, RESTORED, Restore};
 
@@ -80,11 +85,13 @@ mod tests {
             (json!({EMPTIED: "then"}), Start::Emptied),
             (json!({EMPTIED: "then", MAY_START_EMPTY: "true"}), Start::Settled),
             (json!({EMPTIED: "then", RESTORED: inherited(50, Start::EmptyAt(at(1)))}), Start::EmptyAt(at(1))),
-            (json!({RESTORED: inherited(50, Start::Emptied)}), Start::EmptyAt(at(100))),
+            (json!({RESTORED: inherited(50, Start::Emptied)}), Start::Emptied),
         ] {
             let mut volume = settle(volume(), &claim(100, annotations));
             assert_eq!(of(&volume), start);
+            volume = with_lasting_start(volume.clone()).unwrap_or(volume);
             volume["spec"]["claimRef"]["uid"] = json!("second");
+            assert_eq!(of(&volume), start);
             let heir = claim(200, json!({EMPTIED: "later", RESTORED: inherited(150, start)}));
             assert_eq!(of(&settle(volume, &heir)), start);
         }

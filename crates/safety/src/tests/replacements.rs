@@ -176,6 +176,26 @@ fn the_ways_back_follow_the_restores_of_the_deleted_claims() {
 }
 
 #[test]
+fn the_first_claim_is_named_after_any_number_of_accidents() {
+    let generations = |count: i64| Vec::from_iter((0..count).map(|index| (20 * index + 15, [20 * index + 1; 2])));
+    assert_eq!(after_accident(&generations(3), &[]), "55 35 15");
+    assert_eq!(after_accident(&generations(7), &[]), "135 55 35 15");
+}
+
+#[test]
+fn no_way_back_leads_beyond_a_claim_that_its_owner_had_accepted() {
+    let world = &mut world();
+    change(world, CLAIM, "data-db-1", json!({"metadata": {"creationTimestamp": at(400)}}));
+    back_up(world, "of-first", 100, None);
+    back_up(world, "of-second", 300, None);
+    for (answer, ways) in [("false", 2), ("true", 1)] {
+        let volumes = json!([{"claim": "data-db-1", "created": at(200), "annotations": {MAY_START_EMPTY: answer}}]);
+        change(world, SET_BACKUP, "of-second", json!({"status": {"volumes": volumes}}));
+        assert_eq!(advice(world, &Sightings::default()).concat().matches("--before").count(), ways);
+    }
+}
+
+#[test]
 fn one_replaced_member_gets_a_second_way_back_and_one_that_has_joined_none() {
     assert_eq!(after_accident(&[(100, [1, 1]), (200, [150, 1])], &[]), "200 100");
     assert_eq!(after_accident(&[(100, [1, 150]), (200, [1, 150])], &[]), "200");

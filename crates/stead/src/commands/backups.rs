@@ -12,6 +12,7 @@ use stead_planner::claims::{key_of, part_of};
 use stead_planner::plan::with_earlier_backup;
 use stead_planner::point::Form;
 use stead_planner::replacements::{in_question, may_be_empty_at};
+use stead_planner::start::Start;
 use stead_planner::target::Target;
 use stead_transfer::protocol::{Answer, Order};
 use stead_transfer_io::session::Session;
@@ -150,7 +151,7 @@ fn rows(catalog: &Catalog) -> Vec<Row> {
         let may_be_empty = |(name, created): (&String, jiff::Timestamp)| {
             let live = catalog.live.get(name).filter(|live| live.created == Some(created));
             live.is_some_and(|live| may_be_empty_at(point.time, live, in_question.contains(name.as_str())))
-                || point.claims.get(name).is_some_and(|saved| saved.is_emptied())
+                || entry.start_of(name) == Start::Emptied
         };
         let notes = [
             (chosen.values().flatten().any(|one| std::ptr::eq(*one, entry)), "a restore takes it"),

@@ -506,6 +506,64 @@ fn no_restore_of_an_unanswered_reinstallation_answers_it() {
 }
 
 #[test]
+fn a_claim_that_its_owner_creates_from_a_snapshot_or_a_volume_is_as_doubtful_as_that_data() {
+    let cluster = &protected("made-by-hand");
+    let take = |name: &str| {
+        let snapshot = json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshot",
+            "metadata": {"name": name, "namespace": "shop"}, "spec": {"source": {"persistentVolumeClaimName": "data-db-0"}}});
+        cluster.apply(&snapshot.to_string());
+        cluster.wait(&format!("volumesnapshot/{name} -n shop"), "jsonpath={.status.readyToUse}=true");
+        json!({"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": name})
+    };
+    let make_anew = |field: &str, source: serde_json::Value| {
+        cluster.sh("kubectl -n shop scale sts db --replicas 0 && kubectl -n shop delete pvc data-db-0").ok();
+        let mut claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
+            "metadata": {"name": "data-db-0", "namespace": "shop"}, "spec": sets::claim("data")["spec"]});
+        claim["spec"][field] = source;
+        cluster.apply(&claim.to_string());
+        cluster.kubectl("-n shop scale sts db --replicas 2").ok();
+    };
+    let free = |volume: &str| {
+        cluster.wait(&format!("pv/{volume}"), "jsonpath={.status.phase}=Released");
+        cluster.kubectl(&format!(r#"patch pv {volume} -p '{{"spec": {{"claimRef": null}}}}'"#)).ok();
+        json!(volume)
+    };
+    let is_answered = || {
+        cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/orders");
+        assert!(!cluster.stead("status").out.contains("made anew"));
+    };
+    let of_orders = take("orders");
+    let full = lose_first_claim(cluster, "orders");
+    cluster.kubectl("-n shop exec db-0 -- touch /data/nothing").ok();
+    let of_nothing = take("nothing");
+    let empty = lose_first_claim(cluster, "nothing");
+
+    make_anew("dataSource", of_nothing);
+    is_still_asked(cluster);
+    make_anew("dataSource", of_orders);
+    is_answered();
+    make_anew("volumeName", free(&empty));
+    is_still_asked(cluster);
+    make_anew("volumeName", free(&full));
+    is_answered();
+}
+
+#[test]
+fn only_the_undo_that_has_the_empty_data_is_called_empty() {
+    let cluster = &protected("undo-of-empty");
+    lose_first_claim(cluster, "orders");
+    let undo = |said: &str| {
+        let command = said.lines().find_map(|line| line.strip_prefix("To undo this:")).expect(said);
+        cluster.sh(&format!("{command} --yes 2>&1")).ok()
+    };
+    let restored = cluster.stead("restore sts/db -n shop --yes").ok();
+    let emptied = undo(&restored);
+    assert!(emptied.contains("may be EMPTY"), "{emptied}");
+    let filled = undo(&emptied);
+    assert!(!filled.contains("may be EMPTY"), "{filled}");
+}
+
+#[test]
 fn no_adoption_of_an_empty_volume_answers_for_its_claim() {
     let (cluster, _) = &reinstalled("empty-adopted");
     let unmarked = lose_first_claim(cluster, "nothing");
@@ -552,6 +610,8 @@ fn a_claim_that_goes_before_its_pod_is_a_problem() {
     assert!(status.out.contains(&format!("kubectl patch pv {volume}")), "{status}");
     cluster.wait(&format!("pv/{volume}"), "jsonpath={.status.phase}=Released");
     cluster.kubectl("-n shop exec db-0 -- test -e /data/orders").ok();
+    cluster.stead("volume list").says("to be deleted");
+    assert!(!status.out.contains("next:"), "{status}");
     assert_eq!(cluster.value(&format!("pv {volume}"), "{.metadata.deletionTimestamp}"), "");
     cluster.kubectl("-n shop delete pod db-0").ok();
     cluster.eventually(&format!("! kubectl get pv {volume} && kubectl -n shop exec db-0 -- true"));

@@ -19,11 +19,12 @@ use stead_kinds::defaulting::put;
 use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
 use stead_kinds::stead::repository::RepositoryStatus;
 use stead_planner::application::objects_of;
-use stead_planner::claims::{Claim, Claims, join_application, key_of};
+use stead_planner::claims::{Claims, join_application, key_of};
 use stead_planner::history::RESTORED;
 use stead_planner::plan::{Doubt, PassedOver, Plan, Source, claims_of, plan};
 use stead_planner::point::{Form, MIXED, Point};
 use stead_planner::selection::{Objects, controller, uses_claim};
+use stead_planner::start::Start;
 use stead_planner::target::Target;
 use stead_transfer::saved::{Saved, is_whole, node_of, overlay, volume_key};
 
@@ -187,9 +188,10 @@ impl Catalog {
         for (claim, source) in &plan.sources {
             let has_earlier = |one: &PassedOver| one.why == Doubt::OfEarlierClaim && one.point.held.contains_key(claim);
             // The planner sees no earlier backup beside a named one, and does not doubt a claim that has older data.
-            let is_beyond_planner =
-                self.query.backup.is_some() || matches!(source.doubt, Some(Doubt::Undone | Doubt::OfEarlierClaim));
-            let was_emptied = is_beyond_planner && source.point.claims.get(claim).is_some_and(Claim::is_emptied);
+            let is_beyond_planner = self.query.backup.is_some()
+                || source.point.form == Form::Snapshot
+                || matches!(source.doubt, Some(Doubt::Undone | Doubt::OfEarlierClaim));
+            let was_emptied = is_beyond_planner && self.entry_of(source.point).start_of(claim) == Start::Emptied;
             if plan.passed_over.iter().any(has_earlier)
                 && let Some(saved) = &self.entry_of(source.point).saved
                 && saved.has_started_empty(claim)

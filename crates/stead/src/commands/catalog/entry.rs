@@ -58,13 +58,19 @@ impl Entry {
         matches!(self.holder, Holder::Snapshots(_))
     }
 
-    /// How the data of a claim in it has started. A snapshot does not tell, so any older backup may have more.
+    /// How the data of a claim in it has started. If it does not tell, any older backup may have more.
     pub fn start_of(&self, claim: &str) -> Start {
-        let saved = self.saved.as_ref().and_then(|saved| saved.objects.get(&key_of(claim)));
-        match saved {
-            Some(saved) if self.point.form == Form::Backup => Claim::alone(saved).start(),
-            _ => Start::EmptyAt(self.point.time),
-        }
+        let noted = match &self.holder {
+            Holder::Snapshots(all) if self.point.form != Form::Backup => {
+                all.of_claims.get(claim).and_then(|one| one.start)
+            }
+            _ => self
+                .saved
+                .as_ref()
+                .and_then(|saved| saved.objects.get(&key_of(claim)))
+                .map(|saved| Claim::alone(saved).start()),
+        };
+        noted.unwrap_or(Start::EmptyAt(self.point.time))
     }
 
     pub fn place(&self) -> String {

@@ -19,6 +19,7 @@ use stead_kinds::stead::{Phase, Status};
 use stead_planner::claims::{Claims, KINDS, claims_in};
 use stead_planner::point::Point;
 use stead_planner::selection::{Objects, controller};
+use stead_planner::start::Start;
 use stead_planner::{coordination, target};
 use stead_transfer::manifest::Manifest;
 use stead_transfer::protocol::SetRecord;
@@ -49,6 +50,8 @@ pub struct Snapshot {
     /// The name of the PersistentVolume that it was taken of.
     pub volume: String,
     pub owner_status: Option<Value>,
+    /// `None` if an earlier release has taken it.
+    pub start: Option<Start>,
 }
 
 /// The objects of these kinds in a namespace, or with "" in all.
@@ -194,6 +197,7 @@ fn snapshot_of(objects: &Objects, key: &Key, content: Option<&str>) -> Snapshot 
         node: content["metadata"]["labels"][MANAGED_BY].as_str().unwrap_or_default().into(),
         directory: content["status"]["snapshotHandle"].as_str().unwrap_or_default().into(),
         volume: content["spec"]["source"]["volumeHandle"].as_str().unwrap_or_default().into(),
+        start: Start::noted_on(&content),
         owner_status: object["metadata"]["annotations"][OWNER_STATUS]
             .as_str()
             .and_then(|text| serde_json::from_str(text).ok()),

@@ -13,7 +13,6 @@ use stead_api::Key;
 use stead_backup_format::inventory::snapshot_of;
 use stead_cli::flags::Adopt;
 use stead_client::Client;
-use stead_control::facts::volume_start;
 use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, STORAGE_CLASS, VOLUME, VOLUMES_DIRECTORY};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::{self, DIRECTORY_MADE, RESTORE_COMMAND};
@@ -23,6 +22,7 @@ use stead_kinds::persistentvolume::replicas::REPLICATED;
 use stead_kinds::persistentvolume::{SHARED_FROM, disks};
 use stead_node::node_of_directory;
 use stead_planner::claims::{KINDS, claims_in, key_of, name_of};
+use stead_planner::start::DATA_START;
 
 use super::adoption_note::{attach, deliver, inherited_history, note_of_choice};
 use super::adoption_order::{self, Wanted};
@@ -247,14 +247,14 @@ fn adopt_orphan(client: Client, asked: &Adopt, data: &Data) -> Result<Key> {
     annotations[DIRECTORY_MADE] = json!("true");
     annotations[FOLLOW_POD] = json!("true");
     annotations[ADOPT] = json!(data.node);
+    annotations[DATA_START] = earlier_data::examine_orphan(client, &claim, data).annotation();
     let mut wanted = Wanted::new(claim.clone(), volume);
-    let start = earlier_data::examine_orphan(client, &claim, data);
     confirm(client, &mut wanted, asked.yes)?;
     if let Some(occupant) = &wanted.occupant {
         occupant.fit(&mut wanted.volume["spec"]);
+        let history = inherited_history(client, &claim, data, &wanted.volume)?;
+        attach(&mut wanted.volume, &history);
     }
-    let history = inherited_history(client, &claim, data, &wanted.volume, start)?;
-    attach(&mut wanted.volume, &history);
     adoption_order::for_orphan(client, &wanted)?;
     Ok(claim)
 }
@@ -355,8 +355,8 @@ fn reservation(client: Client, wanted: &Wanted, data: &Data, all: &[Data]) -> Re
     patch["spec"]["claimRef"]["resourceVersion"] = Value::Null;
     if let Some(occupant) = occupant {
         occupant.fit(&mut patch["spec"]);
+        attach(&mut patch, &inherited_history(client, claim, data, volume)?);
     }
-    attach(&mut patch, &inherited_history(client, claim, data, volume, volume_start::of(volume))?);
     Ok(patch)
 }
 

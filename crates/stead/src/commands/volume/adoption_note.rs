@@ -9,12 +9,12 @@ use stead_api::Key;
 use stead_client::Client;
 use stead_control::facts;
 use stead_control::facts::volume::retained_since;
+use stead_control::facts::volume_start;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::identity::{Record, State};
 use stead_planner::claims::{Claim, name_of};
 use stead_planner::history::{History, RESTORED, just_before};
 use stead_planner::point::Form;
-use stead_planner::start::Start;
 use stead_planner::target::Target;
 use stead_transfer::saved::volume_key;
 
@@ -68,24 +68,9 @@ fn note_of_change(claim: &Claim, chosen: &Data, volume: &Value, all: &[Data]) ->
     History::default().with(notes::change_to(left_at, left, claim.start()))
 }
 
-/// The history of the claim that is replaced, if any, with the change to this data. A set may make the claim anew
-/// without it.
-pub fn inherited_history(
-    client: Client,
-    claim: &Key,
-    chosen: &Data,
-    chosen_volume: &Value,
-    start: Start,
-) -> Result<History> {
-    let Some(predecessor) = client.object(claim)? else {
-        let released = release_of(chosen_volume);
-        let now = stead_io::clock::now();
-        let to = last_backup_of(client, claim, chosen, None, released).or(released).map_or(now, |to| to.min(now));
-        return Ok(History::default().with(notes::change_to(Some(to), None, start)));
-    };
-    if predecessor["spec"]["volumeName"] == *chosen.directory {
-        return Ok(History::default());
-    }
+/// The history of a claim that is replaced, with the change to this data. A set may make the claim anew without it.
+pub fn inherited_history(client: Client, claim: &Key, chosen: &Data, chosen_volume: &Value) -> Result<History> {
+    let Some(predecessor) = client.object(claim)? else { return Ok(History::default()) };
     let volume = client.object(&volume_key(&predecessor))?.unwrap_or_default();
     let history = History::of(&predecessor);
     let created = stead_api::creation::of(&predecessor);
@@ -99,7 +84,11 @@ pub fn inherited_history(
         let before_it = created.and_then(just_before).filter(|_| history.is_empty());
         to = last_backup_of(client, claim, chosen, None, release_of(chosen_volume).or(created)).or(before_it);
     }
-    Ok(history.with_creation(created).with(notes::change_to(to, notes::token_of(&volume), start)))
+    Ok(history.with_creation(created).with(notes::change_to(
+        to,
+        notes::token_of(&volume),
+        volume_start::of(chosen_volume),
+    )))
 }
 
 /// The time of the data, if an interrupted adoption has found it. An orphan has got a new token since.

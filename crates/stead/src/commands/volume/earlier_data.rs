@@ -31,7 +31,14 @@ pub fn warn(client: Client, volume: &Value) -> Result<()> {
         );
         return Ok(());
     }
-    let Start::EmptyAt(made_at) = volume_start::of(volume) else { return Ok(()) };
+    let made_at = match volume_start::of(volume) {
+        Start::Settled => return Ok(()),
+        Start::EmptyAt(time) => time,
+        Start::Emptied => {
+            complain!("stead: {name} has got data that started empty, and may lack that of a deleted claim");
+            return Ok(());
+        }
+    };
     let claim = named_claim(volume);
     let way_back = if let Some(earlier) = volume_before(client, &claim, name, made_at)? {
         format!("`stead volume adopt {earlier}` brings back an older volume")
@@ -88,7 +95,7 @@ fn volume_before(client: Client, claim: &Key, own_name: &str, time: Timestamp) -
         if let Some(since) = retained_since(&volume).filter(|since| *since <= time)
             && name != own_name
             && named_claim(&volume) == *claim
-            && volume["metadata"]["annotations"][EMPTIED].is_null()
+            && volume_start::of(&volume) != Start::Emptied
         {
             earlier.push((since, name.to_owned()));
         }

@@ -6,16 +6,18 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use stead_api::Object;
 use stead_apiserver::admission::default_storage_class;
 use stead_json::{Value, json};
+use stead_kinds::defaulting::put;
 use stead_kinds::persistentvolume::disks::Share;
+use stead_planner::start::{DATA_START, Start};
 
 use super::disk_room::{self, Demand};
-use super::{directory, nfs, provision};
+use super::{directory, nfs, provision, snapshot};
 use crate::controllers::storage::volume::search::{find_volume, promised, reserved};
 use crate::facts::matching::{self, BIND_COMPLETED, BOUND_BY_CONTROLLER};
-use crate::facts::names::{CLAIM, DIRECTORY_PROVISIONER, STORAGE_CLASS, VOLUME};
+use crate::facts::names::{CLAIM, DIRECTORY_PROVISIONER, SNAPSHOT, STORAGE_CLASS, VOLUME};
 use crate::facts::state::SELECTED_NODE;
 use crate::facts::volume::{class_name, selected_node, volume_name};
-use crate::facts::{self, finalizers};
+use crate::facts::{self, finalizers, volume_start};
 use crate::index::links::Link;
 use crate::plan::lookup::{class_of, was_told};
 use crate::plan::{Note, Plan, View};
@@ -246,11 +248,13 @@ fn bind_to(view: &View, claim: &Arc<Object>, volume: &Arc<Object>, plan: &mut Pl
         merge_status(&mut value, &first_bound_status(&volume.value()));
         plan.with_status = true;
     }
+    let start = start_of_source(view, &value, volume).filter(|start| *start != Start::Settled);
     if value["spec"]["volumeName"].as_str().unwrap_or_default().is_empty() {
         value["spec"]["volumeName"] = json!(&*volume.key.name);
         value["metadata"]["annotations"][BOUND_BY_CONTROLLER] = json!("yes");
     }
     value["metadata"]["annotations"][BIND_COMPLETED] = json!("yes");
+    put(&mut value["metadata"]["annotations"], DATA_START, start.map(Start::annotation));
     if let Some(provisioner) = volume.meta.annotation(directory::PROVISIONED_BY) {
         value["metadata"]["annotations"][STORAGE_PROVISIONER] = json!(provisioner);
     }
@@ -260,6 +264,22 @@ fn bind_to(view: &View, claim: &Arc<Object>, volume: &Arc<Object>, plan: &mut Pl
     } else if volume.meta.annotation(directory::COPY_OF).is_some() {
         plan.note(provision::provisioned(&claim.key, &volume.key.name, DIRECTORY_PROVISIONER));
     }
+}
+
+/// How the data has started that a new claim asks for: that of a volume, or of a snapshot of a claim with its name.
+fn start_of_source(view: &View, claim: &Value, volume: &Object) -> Option<Start> {
+    let spec = &claim["spec"];
+    if spec["volumeName"] == *volume.key.name {
+        return Some(volume_start::of(&volume.value()));
+    }
+    let source = Some(&spec["dataSource"]).filter(|source| source["kind"] == "VolumeSnapshot")?;
+    let snapshot = view.get(SNAPSHOT, claim["metadata"]["namespace"].as_str()?, source["name"].as_str()?)?;
+    if snapshot.value()["spec"]["source"]["persistentVolumeClaimName"] != claim["metadata"]["name"] {
+        return None;
+    }
+    let content = snapshot::bound_content(view, snapshot)?;
+    // Earlier releases have noted nothing, so any older backup may have more.
+    Start::noted_on(&content.value()).or(content.meta.creation_timestamp.map(Start::EmptyAt))
 }
 
 /// Keeps a claim Bound as long as its volume refers to it. Otherwise it becomes Lost.

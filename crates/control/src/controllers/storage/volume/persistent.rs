@@ -70,7 +70,9 @@ pub fn reconcile(view: &View, volume: &Arc<Object>) -> Plan {
 
 /// The volume may outlast its claim, and must then not pass for the one with the earlier data.
 fn record_start(volume: &Object, claim: &Object, plan: &mut Plan) {
+    // The claim gets the start of a volume that it names when it is bound.
     if directory::is_directory(volume)
+        && matching::is_bound(claim)
         && let Some(changed) = volume_start::with_start_of(volume.value(), &claim.value())
     {
         plan.update(VOLUME, changed);
@@ -132,10 +134,16 @@ fn set_phase(volume: &Arc<Object>, phase: &str, plan: &mut Plan) {
 fn release(view: &View, volume: &Arc<Object>, plan: &mut Plan) {
     let typed = volume.view::<PersistentVolume>();
     let phase = typed.status.as_ref().and_then(|s| s.phase.as_deref()).unwrap_or_default();
+    let policy = typed.spec.as_ref().and_then(|s| s.persistent_volume_reclaim_policy.as_deref()).unwrap_or("Retain");
+    if policy == "Retain"
+        && directory::is_directory(volume)
+        && let Some(changed) = volume_start::with_lasting_start(volume.value())
+    {
+        return plan.update(VOLUME, changed);
+    }
     if !matches!(phase, "Released" | "Failed") {
         return set_phase(volume, "Released", plan);
     }
-    let policy = typed.spec.as_ref().and_then(|s| s.persistent_volume_reclaim_policy.as_deref()).unwrap_or("Retain");
     let provisioner = volume.meta.annotation(directory::PROVISIONED_BY);
     match (policy, provisioner) {
         ("Retain", _) => {}

@@ -13,6 +13,8 @@ use stead_api::{Key, Object, Quantity};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::hindrance;
 use stead_kinds::persistentvolume::disks;
+use stead_planner::claims::Claim;
+use stead_planner::start::DATA_START;
 use stead_store::Event;
 
 use super::directory::{COPY_OF, DIRECTORY_MADE, is_directory, node_of, serves, volume_of};
@@ -302,6 +304,7 @@ fn request_content(
             "source": {"volumeHandle": handle.as_deref().unwrap_or(&volume.key.name)},
             "volumeSnapshotRef": {"apiVersion": API_VERSION, "kind": kind, "namespace": &*key.namespace, "name": &*key.name,
                 "uid": snapshot.meta.uid, "resourceVersion": snapshot.revision().to_string()}}});
+    content["metadata"]["annotations"][DATA_START] = Claim::alone(&claim.value()).start().annotation();
     if let Some(group) = group_of(view, snapshot) {
         let key = content_key(&group.meta.uid);
         let of_driver = view
@@ -490,7 +493,7 @@ mod tests {
         let mut world = world(classed);
         let requested = (CONTROLLER.reconcile)(&world.view(), &Key::new(SNAPSHOT, "default", "now"));
         let Some(Action::Create { mut value, .. }) = requested.actions.into_iter().next() else { panic!("no content") };
-        expect![[r#"{"apiVersion":"snapshot.storage.k8s.io/v1","kind":"VolumeSnapshotContent","metadata":{"name":"snapcontent-s","labels":{"snapshot.storage.kubernetes.io/managed-by":"n1"},"finalizers":["snapshot.storage.kubernetes.io/volumesnapshotcontent-bound-protection","stead.local/directory"],"annotations":{"stead.local/copy-of":"pvc-1","stead.local/directory-made":"false","stead.local/restore-size":"1Gi"}},"spec":{"driver":"stead.local/directory","deletionPolicy":"Delete","volumeSnapshotClassName":"standard","sourceVolumeMode":"Filesystem","source":{"volumeHandle":"pvc-1"},"volumeSnapshotRef":{"apiVersion":"snapshot.storage.k8s.io/v1","kind":"VolumeSnapshot","namespace":"default","name":"now","uid":"s","resourceVersion":"5"}}}"#]].assert_eq(&value.to_string());
+        expect![[r#"{"apiVersion":"snapshot.storage.k8s.io/v1","kind":"VolumeSnapshotContent","metadata":{"name":"snapcontent-s","labels":{"snapshot.storage.kubernetes.io/managed-by":"n1"},"finalizers":["snapshot.storage.kubernetes.io/volumesnapshotcontent-bound-protection","stead.local/directory"],"annotations":{"stead.local/copy-of":"pvc-1","stead.local/directory-made":"false","stead.local/restore-size":"1Gi","stead.local/data-start":"settled"}},"spec":{"driver":"stead.local/directory","deletionPolicy":"Delete","volumeSnapshotClassName":"standard","sourceVolumeMode":"Filesystem","source":{"volumeHandle":"pvc-1"},"volumeSnapshotRef":{"apiVersion":"snapshot.storage.k8s.io/v1","kind":"VolumeSnapshot","namespace":"default","name":"now","uid":"s","resourceVersion":"5"}}}"#]].assert_eq(&value.to_string());
         value["metadata"]["annotations"][DIRECTORY_MADE] = json!("true");
         world.put(SNAPSHOT_CONTENT, value.clone());
         expect![[r#"
