@@ -37,6 +37,7 @@ mod debian;
 mod diagnosis;
 mod drills;
 mod dual_stack;
+mod empty_sources;
 mod encryption;
 mod etcd_releases;
 mod examples;
