@@ -1,4 +1,4 @@
-//! How the data of a claim has started. Each backup, snapshot and volume passes that on to the claim that gets the data.
+//! How the data of a claim has started. Each backup, snapshot and volume passes that on to the next claim.
 //!
 //! It is a fact about the saved claim alone, so its writer need not see any other backup. Whoever asks whether the data
 //! may be missing compares it with the backups that exist then.
