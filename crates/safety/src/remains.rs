@@ -33,6 +33,8 @@ pub struct Remains {
     last: Generation,
     /// When the data of each generation has started empty, and what is left from before that. The latest comes first.
     earlier: Vec<(Timestamp, Generation)>,
+    /// The last volume of each pod, if that had started empty. It may have writes that no generation has.
+    emptied: Vec<String>,
 }
 
 /// The latest data from before a time.
@@ -173,7 +175,12 @@ impl Remains {
             ends.append(&mut replaced);
             earlier.push((time, search.generation_before(&ends)));
         }
-        Remains { last, earlier }
+        let mut emptied = Vec::new();
+        for pod in pods {
+            let last = search.volumes.iter().rfind(|one| pod.contains(&one.claim.as_str()));
+            emptied.extend(last.filter(|one| one.start == Start::Emptied).map(|one| one.volume.clone()));
+        }
+        Remains { last, earlier, emptied }
     }
 
     pub fn way_back(&self, application: &Target, has_other_replicas: bool) -> String {
@@ -194,6 +201,10 @@ impl Remains {
             };
             way_back += &format!(". If {condition}, {}", generation.way_back(application, has_other_replicas));
         }
+        if !self.emptied.is_empty() {
+            let adoptions = adoption_commands(self.emptied.iter());
+            way_back += &format!("; if you need what was written after an earlier accident instead, run {adoptions}");
+        }
         // Only the nodes know the directories whose PersistentVolume was deleted.
         way_back + "; `stead volume list` shows all that is left, also orphans and volumes that started empty"
     }
@@ -211,8 +222,7 @@ impl Generation {
     }
 
     fn adoptions(&self) -> String {
-        let named = self.retained.iter().take(VOLUMES_NAMED_MAX);
-        let commands = Vec::from_iter(named.map(|one| format!("`stead volume adopt {}`", one.volume))).join(" and ");
+        let commands = adoption_commands(self.retained.iter().map(|one| &one.volume));
         match self.retained.len() {
             1 => format!("{commands} brings back a retained volume"),
             ..=VOLUMES_NAMED_MAX => format!("{commands} bring back the retained volumes"),
@@ -243,6 +253,10 @@ impl Generation {
         }
         way_back
     }
+}
+
+fn adoption_commands<'a>(volumes: impl Iterator<Item = &'a String>) -> String {
+    Vec::from_iter(volumes.take(VOLUMES_NAMED_MAX).map(|name| format!("`stead volume adopt {name}`"))).join(" and ")
 }
 
 /// The retained volumes of these claims, in the order of their release.

@@ -106,9 +106,14 @@ pub(crate) fn doubt_empty_backups(promises: &mut [Verdict], claim: &Claim, is_op
     for promise in promises {
         if promise.as_of.is_some_and(|time| may_be_empty_at(time, claim, is_open)) {
             promise.outcome = Outcome::Depends;
+            let is_of_earlier_claim = promise.as_of < claim.created;
             // The age of such a backup says nothing of the loss.
             promise.as_of = None;
-            promise.why += "; it may be empty, because the claim was made anew";
+            promise.why += if is_of_earlier_claim {
+                "; it may lack data, because the claim was made anew since"
+            } else {
+                "; it may be empty, because the claim was made anew"
+            };
         }
     }
 }

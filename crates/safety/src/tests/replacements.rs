@@ -140,6 +140,7 @@ fn a_volume_that_has_replaced_another_is_not_the_only_way_back() {
     // The backup of a volume that is known to have started empty does not outdate the volume before it.
     change(world, VOLUME, "pvc-second", json!({"metadata": {"annotations": {EMPTIED: at(200)}}}));
     assert!(advice(world).contains("otherwise `stead volume adopt pvc-first`"), "{}", advice(world));
+    assert!(advice(world).contains("after an earlier accident instead, run `stead volume adopt pvc-second`;"));
 }
 
 /// Both claims are made anew at 400. The backups have the creation times of both claims.

@@ -27,7 +27,7 @@ pub fn warn(client: Client, volume: &Value) -> Result<()> {
     let name = volume["metadata"]["name"].as_str().unwrap_or_default();
     if let Some(time) = volume["metadata"]["annotations"][EMPTIED].as_str() {
         complain!(
-            "stead: {name} started empty at {time}, in the place of a deleted claim's volume, and lacks its data"
+            "stead: {name} started empty at {time}, in the place of a deleted claim's volume, and may lack its data"
         );
         return Ok(());
     }
