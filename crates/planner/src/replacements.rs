@@ -78,6 +78,14 @@ pub fn annotations_to_save(claim: &Value) -> BTreeMap<String, String> {
     saved
 }
 
+/// The annotations that a claim loses when it gets data which has started so.
+///
+/// An answer is about the data that the claim had then. The wish that a claim has been created with stays.
+pub fn outdated_answer(claim: &Value, start: Start) -> &'static [&'static str] {
+    let was_answered = claim["metadata"]["annotations"][ACCEPTED_AT].is_string();
+    if was_answered && start != Start::Settled { &[MAY_START_EMPTY, ACCEPTED_AT] } else { &[] }
+}
+
 /// How the data in this volume of a SetBackup had started.
 pub fn start_of(volume: &CopiedClaim) -> Start {
     let claim = json!({"metadata": {"creationTimestamp": volume.created, "annotations": volume.annotations}});

@@ -140,6 +140,34 @@ fn a_claim_that_its_owner_creates_from_a_snapshot_or_a_volume_is_as_doubtful_as_
 }
 
 #[test]
+fn an_answer_does_not_accept_the_empty_data_that_its_claim_gets_later() {
+    let cluster = &protected("answer-outdated");
+    lose_first_claim(cluster, "orders");
+    cluster.kubectl("-n shop exec db-0 -- touch /data/nothing").ok();
+    let volume = lose_first_claim(cluster, "nothing");
+    cluster.kubectl("-n shop exec db-0 -- touch /data/nothing").ok();
+    let back_up = || {
+        cluster.wait("sts/db -n shop", "condition=RolloutComplete");
+        cluster.stead("backup sts/db -n shop").ok();
+        cluster.sh("stead backups sts/db -n shop -o json --data-dir data | jq -j 'last(.. | .name? // empty)'").ok()
+    };
+    let fill_and_accept = || {
+        cluster.kubectl("-n shop exec db-0 -- mv /data/nothing /data/copied").ok();
+        cluster.sh(&advice(cluster, "kubectl")).ok();
+        let accepted = back_up();
+        cluster.stead(&format!("restore sts/db -n shop --backup {accepted} --yes")).ok();
+        cluster.eventually("stead status --check --data-dir data");
+    };
+    let empty = back_up();
+    fill_and_accept();
+    cluster.stead(&format!("restore sts/db -n shop --backup {empty} --yes")).ok();
+    is_still_asked(cluster);
+    fill_and_accept();
+    cluster.stead(&format!("volume adopt {volume} --yes")).ok();
+    is_still_asked(cluster);
+}
+
+#[test]
 fn only_the_undo_that_has_the_empty_data_is_called_empty() {
     let cluster = &protected("undo-of-empty");
     lose_first_claim(cluster, "orders");

@@ -23,6 +23,7 @@ use stead_planner::claims::{Claims, join_application, key_of};
 use stead_planner::history::RESTORED;
 use stead_planner::plan::{Doubt, PassedOver, Plan, Source, claims_of, plan};
 use stead_planner::point::{Form, MIXED, Point};
+use stead_planner::replacements::outdated_answer;
 use stead_planner::selection::{Objects, controller, uses_claim};
 use stead_planner::start::Start;
 use stead_planner::target::Target;
@@ -477,7 +478,11 @@ impl<'a> Assembly<'a> {
         let mut history = self.claims[name].history.clone();
         if !is_store {
             let left = self.catalog.retained.get(name).and_then(|all| Some(all.last()?.token.clone()));
-            history = history.with(notes::change_to(Some(point.time), left, entry.start_of(name)));
+            let start = entry.start_of(name);
+            history = history.with(notes::change_to(Some(point.time), left, start));
+            for answer in outdated_answer(claim, start) {
+                put(&mut claim["metadata"]["annotations"], answer, None);
+            }
         }
         if !history.is_empty() {
             claim["metadata"]["annotations"][RESTORED] = json!(history.to_string());

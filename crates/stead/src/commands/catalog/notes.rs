@@ -13,6 +13,7 @@ use stead_json::{Value, json};
 use stead_kinds::persistentvolume::identity::Record;
 use stead_planner::claims::name_of;
 use stead_planner::history::{History, Notes, RESTORED, Restore};
+use stead_planner::replacements::outdated_answer;
 use stead_planner::start::Start;
 
 use super::local;
@@ -42,7 +43,13 @@ pub fn change_to(to: Option<Timestamp>, left: Option<String>, start: Start) -> R
 }
 
 pub fn add_to_claim(client: Client, claim: &Key, note: Restore) -> Result<()> {
-    extend_history(client, claim, History::default().with(note))
+    let object = client.object(claim)?.unwrap_or_default();
+    let mut annotations = json!({});
+    for name in outdated_answer(&object, note.start) {
+        annotations[*name] = Value::Null;
+    }
+    annotations[RESTORED] = json!(History::of(&object).with(note).to_string());
+    client.patch_object(claim, &json!({"metadata": {"annotations": annotations}}))
 }
 
 pub fn extend_history(client: Client, claim: &Key, more: History) -> Result<()> {

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
 use stead_api::Key;
 use stead_client::Client;
+use stead_control::facts::volume_start;
 use stead_control::names::VOLUME;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::reservation::{Change, DURATION, ORDER, Order, Reservation};
@@ -53,7 +54,7 @@ impl Wanted {
             "metadata": {"namespace": &*self.claim.namespace, "name": &*self.claim.name}});
         if let Some(occupant) = &self.occupant {
             occupant.fit(&mut spec);
-            occupant.bequeath_to(&mut claim);
+            occupant.bequeath_to(&mut claim, volume_start::of(&self.volume));
         }
         claim["spec"] = json!({
             "accessModes": spec["accessModes"],

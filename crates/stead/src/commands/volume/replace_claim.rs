@@ -10,6 +10,8 @@ use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, RESTORE_COMMAND};
 use stead_kinds::persistentvolume::reservation::Reservation;
 use stead_planner::history::History;
+use stead_planner::replacements::outdated_answer;
+use stead_planner::start::Start;
 use stead_transfer::saved::volume_key;
 
 use crate::complain;
@@ -119,13 +121,14 @@ impl Occupant {
     }
 
     /// Gives the successor what Helm and operators know the claim by.
-    pub fn bequeath_to(&self, successor: &mut Value) {
+    pub fn bequeath_to(&self, successor: &mut Value, start: Start) {
         let meta = &self.claim["metadata"];
+        let outdated = outdated_answer(&self.claim, start);
         for field in ["labels", "ownerReferences"] {
             successor["metadata"][field] = meta[field].clone();
         }
         for (name, value) in meta["annotations"].as_object().into_iter().flatten() {
-            if !name.contains("kubernetes.io/") {
+            if !name.contains("kubernetes.io/") && !outdated.contains(&&**name) {
                 successor["metadata"]["annotations"][&**name] = value.clone();
             }
         }
