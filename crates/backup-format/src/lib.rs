@@ -4,6 +4,7 @@
 //! so no other program has to know the store's files. Volumes are staged on the volumes' own disk. A backup in a
 //! repository has the same layout.
 
+pub mod archived_claims;
 pub mod inventory;
 pub mod reset;
 pub mod restore_notes;

@@ -41,6 +41,8 @@ pub struct Claim {
     pub history: History,
     /// For an heir: the restores of all claims with its name. They do not tell which of those had its data.
     pub of_namesakes: History,
+    /// See [`Traces`](crate::traces::Traces).
+    pub first_trace: Option<Timestamp>,
 }
 
 /// A claim in a backup or a snapshot.
@@ -124,6 +126,14 @@ impl Claim {
         }
     }
 
+    /// Whether it [lacks](Claim::lacks) data that has left a trace, or that it has had itself before its last restore.
+    pub fn lacks_traced_data(&self) -> bool {
+        let start = self.start();
+        let had_before = self.history.received().filter(|restore| ![start, Start::Emptied].contains(&restore.start));
+        let mut times = had_before.map(|restore| restore.to).chain(self.first_trace);
+        times.any(|time| self.lacks(SavedClaim { time, created: None }))
+    }
+
     /// Whether the saved data was given up, by this claim or by one before it.
     pub fn gives_up(&self, saved: SavedClaim) -> bool {
         self.history.gives_up(saved.time) || !self.owns(saved) && self.of_namesakes.gives_up(saved.time)
@@ -134,7 +144,7 @@ impl Claim {
         self.history.rejects(time) || self.of_namesakes.rejects(time)
     }
 
-    /// Whether a set has made its data empty in the place of another claim's, and nobody has accepted that.
+    /// Whether its data was made empty in the place of another claim's, and nobody has accepted that.
     pub fn is_emptied(&self) -> bool {
         self.start() == Start::Emptied
     }

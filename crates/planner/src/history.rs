@@ -169,6 +169,11 @@ impl History {
         self.in_force().into_iter().find(|restore| Some(restore.to) < created)
     }
 
+    /// The restores that have given the claim data of a known time.
+    pub fn received(&self) -> impl Iterator<Item = &Restore> {
+        self.0.iter().filter(|restore| ![Timestamp::UNIX_EPOCH, restore.at].contains(&restore.to))
+    }
+
     /// The last restore, unless the other history has it too.
     pub fn last_beyond(&self, other: &History) -> Option<&Restore> {
         self.0.last().filter(|restore| !other.0.contains(restore))

@@ -16,6 +16,7 @@ pub mod retention;
 pub mod selection;
 pub mod start;
 pub mod target;
+pub mod traces;
 
 use stead_json::Value;
 

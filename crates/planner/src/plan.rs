@@ -35,7 +35,7 @@ pub struct Plan<'a> {
     pub splits: Vec<Split<'a>>,
     /// Whether an heir goes back beyond the data that it has got, where that may be of yet another claim.
     pub takes_earlier_claim: bool,
-    /// The restored claims that may be empty in their point, while an older backup has a deleted claim with their name.
+    /// The restored claims that may be empty in their point, while a deleted claim with their name has left data.
     pub replacements: BTreeSet<String>,
     /// A source names only its worst doubt, which may be another.
     has_given_up_source: bool,
@@ -219,11 +219,13 @@ pub fn plan<'a>(points: &[&'a Point], claims: &Claims, is_wanted: &dyn Fn(&str) 
     }
     let with_earlier_backup = with_earlier_backup(points, claims);
     let in_question = replacements::in_question(claims, &|name| with_earlier_backup.contains(name));
-    for name in &with_earlier_backup {
-        if let Some(source) = plan.sources.get(*name)
-            && replacements::may_be_empty_at(source.point.time, &claims[*name], in_question.contains(name))
-        {
-            plan.replacements.insert((*name).to_owned());
+    for (name, Source { point, .. }) in &plan.sources {
+        let claim = &claims[name];
+        // The point of a snapshot has today's claim, which says nothing of that data.
+        let has_earlier_data =
+            with_earlier_backup.contains(name.as_str()) || point.form == Form::Backup && claim.lacks_traced_data();
+        if has_earlier_data && replacements::may_be_empty_at(point.time, claim, in_question.contains(name.as_str())) {
+            plan.replacements.insert(name.clone());
         }
     }
     plan

@@ -26,12 +26,12 @@ pub const ANNOTATIONS: [&str; 5] = [EMPTIED, MAY_START_EMPTY, ACCEPTED_AT, RESTO
 /// What a claim's object says of the data that it has started with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Beginning {
-    /// Only a backup can show that another claim had its name.
+    /// Only what is left of another claim can show that one had its name.
     #[default]
     Unknown,
     /// The same, but its set deletes the claims of each member that a scale-down removes.
     OfElasticSet,
-    /// Its set has created it empty, in the place of a deleted claim.
+    /// It was created empty in the place of a deleted claim, by its set or beside an orphan.
     Emptied,
     /// Its owner has created it from a snapshot or a volume whose data had started so.
     Copied(Start),
@@ -123,7 +123,7 @@ pub fn in_question<'a>(claims: &'a Claims, has_earlier_backup: &dyn Fn(&str) -> 
 pub fn is_open_alone(claim: &Claim, has_earlier_backup: impl FnOnce() -> bool) -> bool {
     match claim.start() {
         Start::Settled => false,
-        Start::EmptyAt(_) => has_earlier_backup(),
+        Start::EmptyAt(_) => claim.lacks_traced_data() || has_earlier_backup(),
         Start::Emptied => true,
     }
 }

@@ -12,6 +12,7 @@ use stead_kinds::stead::repository::BackupRepository;
 use stead_planner::history::{Histories, Notes};
 use stead_planner::listing::Backup;
 use stead_planner::point::Place;
+use stead_planner::traces::ArchivedClaims;
 use stead_store::Snapshot;
 use stead_transfer::jobs::opening::access_to;
 use stead_transfer::repository::access::Location;
@@ -26,6 +27,8 @@ pub struct Sightings {
     pub repositories: BTreeMap<String, Sighting>,
     /// The restores that the data directory and the repositories have noted, also those of deleted claims.
     pub histories: Histories,
+    /// What commands have noted of the backups that the server cannot list.
+    pub archived: ArchivedClaims,
 }
 
 impl Sightings {

@@ -1,7 +1,7 @@
 //! Finds what is left of deleted claims, in retained volumes and backups, and says how to get it back.
 //!
-//! A name can have had several claims. Only a StatefulSet marks one that starts empty, so after a reinstallation Stead
-//! cannot tell which of them had the data. It then names a way back to each, and leaves the choice to the owner.
+//! A name can have had several claims. A reinstallation seldom marks one as empty, so Stead cannot tell which of them
+//! had the data. It then names a way back to each, and leaves the choice to the owner.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +17,7 @@ use stead_planner::history::Histories;
 use stead_planner::replacements;
 use stead_planner::start::Start;
 use stead_planner::target::Target;
+use stead_planner::traces::ArchivedClaim;
 use stead_store::Snapshot;
 use stead_transfer::repository::identity;
 
@@ -44,6 +45,8 @@ struct Generation {
     end: Timestamp,
     /// Later backups may be from between the deletion and the new claim, and have neither.
     last_backup: Option<SavedClaim>,
+    /// Where that is, if a restore has to be told.
+    place: Option<String>,
     /// The last one of each claim, without those that the adoption of another brings along.
     retained: Vec<Retained>,
     is_all_retained: bool,
@@ -114,8 +117,13 @@ impl Search<'_> {
 
     /// A claim without an end has its latest data.
     fn generation_before(&self, ends: &Times) -> Generation {
-        let mut generation =
-            Generation { end: Timestamp::MAX, last_backup: None, retained: Vec::new(), is_all_retained: true };
+        let mut generation = Generation {
+            end: Timestamp::MAX,
+            last_backup: None,
+            place: None,
+            retained: Vec::new(),
+            is_all_retained: true,
+        };
         for pod in self.pods {
             let mut of_pod: Vec<Retained> = Vec::new();
             for &claim in pod {
@@ -130,6 +138,7 @@ impl Search<'_> {
             }
             generation.retained.extend(of_pod);
         }
+        generation.place = generation.last_backup.and_then(|saved| self.backups.places.get(&saved.time).cloned());
         generation
     }
 
@@ -240,7 +249,8 @@ impl Generation {
             // The next claim may have a backup within that second.
             let end = if time < self.end { next_second.min(self.end) } else { next_second };
             let who = if has_other_replicas { "all replicas" } else { "it" };
-            format!("`stead restore {application} --before {end}` takes {who} back to its last backup")
+            let from = self.place.as_ref().map(|place| format!(" --from {place}")).unwrap_or_default();
+            format!("`stead restore {application}{from} --before {end}` takes {who} back to its last backup")
         } else {
             format!("`stead backups {application}` shows whether a backup has that")
         };
@@ -277,6 +287,8 @@ pub struct BackupTimes {
     times: BTreeMap<String, BTreeMap<Timestamp, SavedClaim>>,
     /// What the SetBackups have recorded, which the listing of a repository does not show.
     starts: BTreeMap<String, BTreeMap<SavedClaim, Start>>,
+    /// Where the backups are that only a command has noted.
+    places: BTreeMap<Timestamp, String>,
 }
 
 impl BackupTimes {
@@ -302,7 +314,21 @@ impl BackupTimes {
                 times.add(claim.clone(), SavedClaim { time: backup.time, created: Some(*created) });
             }
         }
+        for (claim, namesakes) in &sightings.archived {
+            for archived in namesakes {
+                times.add_archived(claim, archived);
+            }
+        }
         times
+    }
+
+    /// A listed backup of the same claim goes first, because somebody may have deleted the archive.
+    fn add_archived(&mut self, claim: &str, archived: &ArchivedClaim) {
+        let saved = SavedClaim { time: archived.time, created: Some(archived.created) };
+        if !self.times.get(claim).is_some_and(|times| times.values().any(|known| known.created == saved.created)) {
+            self.add(claim.to_owned(), saved);
+            self.places.insert(saved.time, archived.place.clone());
+        }
     }
 
     fn add_local(&mut self, namespace: &str, status: &BackupStatus) {

@@ -3,15 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use stead_control::names::CLAIM;
+use stead_control::facts::volume;
+use stead_control::names::{CLAIM, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME};
 use stead_kinds::persistentvolumeclaim::MAY_START_EMPTY;
 use stead_kinds::statefulset::EMPTIED;
 use stead_planner::application;
 use stead_planner::claims::{Claim, Claims, KINDS, claims_in, key_of, name_of};
 use stead_planner::history::RESTORED;
+use stead_planner::point::Point;
 use stead_planner::replacements::{in_question, is_open_alone, may_be_empty_at};
 use stead_planner::start::DATA_START;
 use stead_planner::target::Target;
+use stead_planner::traces::Traces;
 use stead_store::Snapshot;
 
 use crate::remains::{BackupTimes, Remains};
@@ -53,7 +56,7 @@ impl Question {
                  back up; otherwise {way_back}"
             )
         } else {
-            format!("{way_back}; if you meant to start over, run `{accept}` and back up")
+            format!("{way_back}; if its data is right, or you meant to start over, run `{accept}` and back up")
         }
     }
 
@@ -70,21 +73,26 @@ impl Question {
 /// The open questions of a namespace, or with "" of all.
 pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> Vec<Question> {
     let backup_times = BackupTimes::of(objects, namespace, sightings);
+    let traces = traces_in(objects, namespace);
     let mut namespaces = BTreeSet::new();
     // Finding the applications of a namespace costs more than this look at its claims.
     for claim in objects.list(CLAIM, namespace) {
         let has_mark = [EMPTIED, RESTORED, DATA_START].iter().any(|name| claim.meta.annotation(name).is_some());
-        if !has_mark && !backup_times.has_earlier(claim) {
+        let name = name_of(&claim.key);
+        let first_trace = traces.first(&name);
+        let has_earlier_trace = first_trace.is_some_and(|time| Some(time) < claim.meta.created());
+        if !has_mark && !has_earlier_trace && !backup_times.has_earlier(claim) {
             continue;
         }
-        let alone = Claim::alone(&claim.value());
-        if is_open_alone(&alone, || backup_times.has_more_than(&name_of(&claim.key), &alone)) {
+        let alone = Claim { first_trace, ..Claim::alone(&claim.value()) };
+        if is_open_alone(&alone, || backup_times.has_more_than(&name, &alone)) {
             namespaces.insert(&*claim.key.namespace);
         }
     }
     let mut all = Vec::new();
     for namespace in namespaces {
-        let claims = claims_in(&application::in_namespace(objects, namespace, KINDS));
+        let mut claims = claims_in(&application::in_namespace(objects, namespace, KINDS));
+        traces.add_to(&mut claims);
         let mut by_application: BTreeMap<&Target, Vec<&str>> = BTreeMap::new();
         for name in in_question(&claims, &|name| backup_times.has_more_than(name, &claims[name])) {
             by_application.entry(claims[name].whole()).or_default().push(name);
@@ -100,6 +108,19 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
         }
     }
     all
+}
+
+/// An orphan has no time, so the binder of claims looks for those when it gives a claim an empty volume.
+fn traces_in(objects: &Snapshot, namespace: &str) -> Traces {
+    let mut traces = Traces::default();
+    for object in objects.list(VOLUME, "").filter(|object| !volume::is_bound(object)) {
+        if let Some((claim, time)) = volume::trace_of(&object.value()) {
+            traces.add(claim, time);
+        }
+    }
+    let content = |name: &str| objects.find(SNAPSHOT_CONTENT, "", name).map(|content| content.value());
+    traces.add_snapshots(objects.list(SNAPSHOT, namespace).filter_map(|one| Point::of_snapshot(&one.value(), content)));
+    traces
 }
 
 pub(crate) fn doubt_empty_backups(promises: &mut [Verdict], claim: &Claim, is_open: bool) {

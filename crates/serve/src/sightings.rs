@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use stead_api::Object;
-use stead_backup_format::{restore_notes, schedules};
+use stead_backup_format::{archived_claims, restore_notes, schedules};
 use stead_control::facts::cluster;
 use stead_control::names::REPOSITORY;
 use stead_io::addresses::source_towards;
@@ -120,7 +120,7 @@ pub(crate) async fn gather(server: &Arc<Server>, age_max: Duration) -> Sightings
         // Another server may lead, and has taken the corrections.
         let _ = server.role.catch_up().await;
     }
-    with_histories(server, repositories)
+    with_notes(server, repositories)
 }
 
 /// The last listing of each repository. It neither waits nor looks, and a look that is under way changes nothing.
@@ -128,16 +128,17 @@ pub(crate) fn last_listings(server: &Server) -> Sightings {
     let looks = server.repository_looks.0.lock().unwrap_or_else(PoisonError::into_inner);
     let repositories = looks.iter().map(|(name, look)| (name.clone(), look.last_listing())).collect();
     drop(looks);
-    with_histories(server, repositories)
+    with_notes(server, repositories)
 }
 
-/// A restore reads the same notes.
-fn with_histories(server: &Server, repositories: BTreeMap<String, Sighting>) -> Sightings {
+/// A restore reads the same notes of restores.
+fn with_notes(server: &Server, repositories: BTreeMap<String, Sighting>) -> Sightings {
     let namespace = server.plane.head().store.snapshot.get(&cluster::key()).map(|object| object.value());
     let noted = Notes::from_iter(repositories.values().flat_map(|seen| seen.restores.iter().cloned()));
     let own = server.admin.data_dir.get().map(|directory| restore_notes::for_advice(directory)).unwrap_or_default();
     let histories = Histories::of(&noted, &identity::of(&namespace.unwrap_or_default())).with_own(&own);
-    Sightings { repositories, histories }
+    let archived = server.admin.data_dir.get().map(|directory| archived_claims::read(directory)).unwrap_or_default();
+    Sightings { repositories, histories, archived }
 }
 
 /// Begins a look into each repository that nobody has asked about for a long time.

@@ -106,6 +106,11 @@ impl Manifest {
 }
 
 impl Volume {
+    /// `NAMESPACE/NAME`.
+    pub fn claim(&self) -> Option<&str> {
+        self.of.strip_prefix("claim ")
+    }
+
     pub fn gap(&self) -> Option<Gap> {
         let why = self.left_out.as_ref()?;
         Some(self.gap.unwrap_or(if why.contains(ELSEWHERE) { Gap::Elsewhere } else { Gap::ByDesign }))

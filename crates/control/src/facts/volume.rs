@@ -4,6 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use stead_api::{Key, Object};
 use stead_json::Value;
+use stead_planner::history::just_before;
 
 use crate::facts::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, SET_BACKUP, SET_RESTORE, SNAPSHOT, VOLUME};
 use crate::facts::state::SELECTED_NODE;
@@ -51,6 +52,10 @@ pub fn ends_of(attachment: &Object) -> [Key; 2] {
         .map(|(kind, name)| Key::new(kind, "", name.as_str().unwrap_or_default()))
 }
 
+pub fn is_bound(volume: &Object) -> bool {
+    volume.view::<PersistentVolume>().status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound")
+}
+
 pub fn is_for_many(volume: &Object) -> bool {
     let typed = volume.view::<PersistentVolume>();
     let mut modes = typed.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
@@ -92,6 +97,21 @@ pub fn retained_since(volume: &Value) -> Option<Timestamp> {
         had_claim && status["phase"] == "Released" && volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain";
     let time = status["lastPhaseTransitionTime"].as_str().and_then(|text| text.parse().ok());
     is_retained.then(|| time.unwrap_or_default())
+}
+
+/// The claim that a retained volume has lost, as `NAMESPACE/NAME`, and the first time at which it surely had its data.
+pub fn trace_of(volume: &Value) -> Option<(String, Timestamp)> {
+    // An unfinished adoption has not given it back yet.
+    let released = adopting_claim(volume).map(|_| Timestamp::MAX).or(retained_since(volume))?;
+    let reference = &volume["spec"]["claimRef"];
+    let claim = format!("{}/{}", reference["namespace"].as_str()?, reference["name"].as_str()?);
+    // A static volume may be much older than its first claim.
+    Some((claim, provisioned_at(volume).or(just_before(released))?))
+}
+
+pub fn provisioned_at(volume: &Value) -> Option<Timestamp> {
+    let is_provisioned = volume["metadata"]["annotations"]["pv.kubernetes.io/provisioned-by"].is_string();
+    stead_api::creation::of(volume).filter(|_| is_provisioned)
 }
 
 /// Whether volumes of one pod that were released at these times belong together.

@@ -5,6 +5,8 @@ use stead_kinds::statefulset::EMPTIED;
 use stead_planner::clusters::Identity;
 use stead_planner::history::{Histories, History, Notes, RESTORED, Restore};
 use stead_planner::listing::Backup;
+use stead_planner::start::Start;
+use stead_planner::traces::ArchivedClaim;
 
 use super::*;
 use crate::replacements::questions;
@@ -81,7 +83,7 @@ fn a_repository_shows_a_reinstallation_only_by_the_backups_of_this_cluster() {
     };
     assert!(
         with_backup("", 100).contains(
-            "if you meant to start over, run `kubectl -n default annotate --overwrite pvc data-db-0 data-db-1 "
+            "or you meant to start over, run `kubectl -n default annotate --overwrite pvc data-db-0 data-db-1 "
         )
     );
     assert_eq!(with_backup("", 300), "");
@@ -112,14 +114,7 @@ fn a_volume_that_has_replaced_another_is_not_the_only_way_back() {
     let advice = |world: &World| advice(world, &Sightings::default()).concat();
     let metadata = json!({"creationTimestamp": at(400), "annotations": {EMPTIED: at(400)}});
     change(world, CLAIM, "data-db-1", json!({"metadata": metadata}));
-    let retain = |world: &mut World, uid: &str, from, to| {
-        let claim = json!({"namespace": "default", "name": "data-db-1", "uid": uid});
-        let volume = json!({"metadata": {"creationTimestamp": at(from)},
-            "spec": {"persistentVolumeReclaimPolicy": "Retain", "claimRef": claim},
-            "status": {"phase": "Released", "lastPhaseTransitionTime": at(to)}});
-        change(world, VOLUME, &format!("pvc-{uid}"), volume);
-    };
-    retain(world, "second", 200, 400);
+    retain(world, "pvc-second", "second", 200, 400);
     back_up(world, "of-second", 300, None);
     assert!(advice(world).contains("otherwise `stead volume adopt pvc-second` brings back a retained volume; "));
 
@@ -134,7 +129,7 @@ fn a_volume_that_has_replaced_another_is_not_the_only_way_back() {
     let text = advice(world);
     assert!(text.contains("--before 1970-01-01T00:05:01Z") && text.contains("--before 1970-01-01T00:01:41Z"), "{text}");
     change(world, VOLUME, "pvc-second", spec("Retain"));
-    retain(world, "first", 50, 200);
+    retain(world, "pvc-first", "first", 50, 200);
     assert!(advice(world).contains(&format!("{both}volume adopt pvc-first`")), "{}", advice(world));
 
     // The backup of a volume that is known to have started empty does not outdate the volume before it.
@@ -226,4 +221,69 @@ fn volumes_are_advised_only_if_no_backup_is_newer_than_one_of_them() {
     assert!(advice(world).contains("old-data-db-0` and `stead volume adopt old-wal-db-0` and"), "{}", advice(world));
     release(world, "wal-db-0", 150);
     assert!(advice(world).starts_with("`stead restore") && advice(world).contains("02:30Z, before the backup"));
+}
+
+fn retain(world: &mut World, name: &str, uid: &str, from: i64, to: i64) {
+    let claim = json!({"namespace": "default", "name": "data-db-1", "uid": uid});
+    let mut volume = json!({"metadata": {"creationTimestamp": at(from)},
+        "spec": {"persistentVolumeReclaimPolicy": "Retain", "claimRef": claim},
+        "status": {"phase": "Released", "lastPhaseTransitionTime": at(to)}});
+    if name != "static" {
+        volume["metadata"]["annotations"] = json!({"pv.kubernetes.io/provisioned-by": "stead.local/directory"});
+    }
+    change(world, VOLUME, name, volume);
+}
+
+/// The claim is made at 400, with the data of a claim that had started empty at this time.
+fn with_data_from(empty_at: i64) -> World {
+    let mut world = world();
+    let restore = Restore { start: Start::EmptyAt(at(empty_at)), ..Restore::new(at(350), at(410)) };
+    let history = if empty_at < 400 { History::default().with(restore).to_string() } else { String::new() };
+    let metadata = json!({"creationTimestamp": at(400), "annotations": {RESTORED: history}});
+    change(&mut world, CLAIM, "data-db-1", json!({"metadata": metadata}));
+    world
+}
+
+#[test]
+fn a_retained_volume_asks_for_the_claims_whose_data_has_started_after_it() {
+    let is_asked = |empty_at, name, from, to| {
+        let world = &mut with_data_from(empty_at);
+        retain(world, name, "old", from, to);
+        advice(world, &Sightings::default()).concat().contains(&format!("`stead volume adopt {name}`"))
+    };
+    assert!(is_asked(400, "pvc-old", 100, 300));
+    assert!(is_asked(400, "static", 100, 400), "the release has whole seconds");
+    assert!(is_asked(200, "pvc-old", 100, 420), "an adoption has gone back to the reinstallation");
+    assert!(is_asked(200, "pvc-old", 100, 201), "the claim has the data of a reinstallation");
+    assert!(!is_asked(100, "pvc-old", 101, 390), "the claim has a backup of that volume");
+    assert!(!is_asked(100, "pvc-old", 300, 400), "an adoption has left that volume");
+    assert!(!is_asked(100, "static", 1, 390) && is_asked(100, "static", 1, 90));
+}
+
+#[test]
+fn no_backup_of_a_reinstallation_reassures_while_the_earlier_volume_is_retained() {
+    let world = &mut with_data_from(400);
+    change(world, REPOSITORY, "far", json!({"spec": {"url": "s3://backups"}}));
+    back_up(world, "of-empty", 500, Some("far"));
+    assert_eq!(outcomes(world)[2..], [FromCopy; 3]);
+    retain(world, "pvc-old", "old", 100, 300);
+    assert_eq!(outcomes(world)[2..], [Depends; 3]);
+    change(world, VOLUME, "pvc-old", json!({"spec": {"claimRef": {"namespace": "other"}}}));
+    assert_eq!(outcomes(world)[2..], [FromCopy; 3]);
+}
+
+#[test]
+fn a_snapshot_or_an_archive_asks_for_the_claims_whose_data_has_started_after_it() {
+    for (empty_at, copied_at, is_asked) in [(400, 300, true), (400, 450, false), (200, 100, true), (200, 300, false)] {
+        let world = &mut with_data_from(empty_at);
+        let created = at(if is_asked { 1 } else { empty_at });
+        let archived = ArchivedClaim { created, time: at(copied_at), place: "/a.tar".into() };
+        let archived = [("default/data-db-1".into(), vec![archived])].into();
+        let text = advice(world, &Sightings { archived, ..Sightings::default() }).concat();
+        assert_eq!((text.contains("--from /a.tar --before"), text.is_empty()), (is_asked, !is_asked), "{text}");
+        let snapshot = json!({"spec": {"source": {"persistentVolumeClaimName": "data-db-1"}},
+            "status": {"readyToUse": true, "creationTime": at(copied_at)}});
+        change(world, stead_control::names::SNAPSHOT, "by-hand", snapshot);
+        assert_eq!(advice(world, &Sightings::default()).len(), usize::from(is_asked));
+    }
 }

@@ -7,6 +7,7 @@ pub mod now;
 mod output;
 pub mod repository;
 mod schedule;
+mod unlisted;
 
 use std::fs;
 use std::io::{self, BufWriter, IsTerminal, Write};
@@ -181,6 +182,7 @@ pub(crate) fn write_archive(data_dir: &Path, has_volumes: bool, file: &Path) -> 
         if is_stdout { write(&mut io::stdout().lock()) } else { output::write_file(file, write) }
     })
     .with_context(|| format!("write {}", file.display()))?;
+    unlisted::note_archive(client, &manifest, file);
     // Standard output may be the archive.
     complain!("{}", summary(file, &prepared));
     tell_gaps(&manifest, Duration::from_millis(prepared.paused_milliseconds));

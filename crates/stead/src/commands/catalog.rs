@@ -21,6 +21,7 @@ use stead_planner::history::{Histories, Notes};
 use stead_planner::machines::Machines;
 use stead_planner::point::{Form, Point};
 use stead_planner::target::Target;
+use stead_planner::traces::Traces;
 
 use self::entry::{Entry, Holder};
 use super::backup::repository::{self, during};
@@ -83,6 +84,7 @@ pub struct Catalog {
     /// The claims that the running cluster has in the target's namespace.
     pub live: Claims,
     retained: retained::ByClaim,
+    traces: Traces,
     /// The restores that the places have noted.
     notes: Notes,
     /// A file of such notes that is damaged.

@@ -12,8 +12,9 @@ use crate::tell;
 use crate::terminal::confirm::{Consent, warn_of};
 
 /// What Stead keeps in a data directory, up to the first dot of each name.
-const OWN: [&str; 15] = [
+const OWN: [&str; 16] = [
     "",
+    "archived-claims",
     "cluster",
     "images",
     "kubeconfig",

@@ -97,6 +97,7 @@ mod reboot;
 mod recovery;
 mod registry;
 mod registry_process;
+mod reinstallations;
 mod replaced_claims;
 mod replacements;
 mod repositories;

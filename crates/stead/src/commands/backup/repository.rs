@@ -159,6 +159,7 @@ pub fn write(asked: &Flags, url: &str) -> Result<()> {
         access.mode = widest_mode(Client::new(&asked.cluster.data_dir), &access)?;
     }
     ensure!(access.mode != Mode::ReadOnly, ReadOnly(url.into()));
+    let is_added = !declared_modes(Client::new(&asked.cluster.data_dir), &access)?.is_empty();
     let retention = retention_of(asked);
     if retention.is_some() && access.mode == Mode::AppendOnly {
         complain!(
@@ -170,6 +171,9 @@ pub fn write(asked: &Flags, url: &str) -> Result<()> {
         during("writing the backup", |watcher| session.call(Order::BackUpCluster { access, retention }, watcher))?;
     let Answer::BackedUp(made) = answer else { return Err(unexpected().into()) };
     let ClusterBackup { backup, objects, paused_milliseconds: paused, .. } = &*made;
+    if !is_added {
+        super::unlisted::note(Client::new(&asked.cluster.data_dir), &made.manifest, backup.time, url);
+    }
     let name = &backup.name;
     let volumes = backup.volumes;
     let mebibytes = backup.bytes.div_ceil(1 << 20);

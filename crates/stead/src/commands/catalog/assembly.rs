@@ -75,6 +75,7 @@ impl Catalog {
             }
         }
         self.histories().add_to(&mut claims);
+        self.traces.add_to(&mut claims);
         // The owner may have answered since the backup.
         for (name, claim) in &mut claims {
             if let Some(live) = self.live.get(name).filter(|live| live.created == claim.created) {
@@ -183,16 +184,12 @@ impl Catalog {
         remarks
     }
 
-    /// The claims that may be empty in their backup while an older one has an earlier claim's data, and why.
+    /// The claims that may be empty in their backup, and why.
     fn emptied_claims<'p>(&self, plan: &'p Plan) -> BTreeMap<&'p String, &'static str> {
         let mut claims = BTreeMap::new();
         for (claim, source) in &plan.sources {
             let has_earlier = |one: &PassedOver| one.why == Doubt::OfEarlierClaim && one.point.held.contains_key(claim);
-            // The planner sees no earlier backup beside a named one, and does not doubt a claim that has older data.
-            let is_beyond_planner = self.query.backup.is_some()
-                || source.point.form == Form::Snapshot
-                || matches!(source.doubt, Some(Doubt::Undone | Doubt::OfEarlierClaim));
-            let was_emptied = is_beyond_planner && self.entry_of(source.point).start_of(claim) == Start::Emptied;
+            let was_emptied = self.entry_of(source.point).start_of(claim) == Start::Emptied;
             if plan.passed_over.iter().any(has_earlier)
                 && let Some(saved) = &self.entry_of(source.point).saved
                 && saved.has_started_empty(claim)

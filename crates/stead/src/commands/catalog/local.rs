@@ -5,8 +5,10 @@ use std::net::Ipv4Addr;
 
 use anyhow::{Context, Result};
 use stead_api::{Key, KindName};
+use stead_backup_format::archived_claims;
 use stead_client::Client;
 use stead_control::facts::backup::{HOOKS_ONLY, MANAGED_BY, RETAINED_ID};
+use stead_control::facts::volume::trace_of;
 use stead_control::names::{NODE, POD, REPOSITORY, SET_BACKUP, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME};
 use stead_control::{configuration, retained_backup};
 use stead_json::{Value, json};
@@ -20,6 +22,7 @@ use stead_planner::claims::{Claims, KINDS, claims_in};
 use stead_planner::point::Point;
 use stead_planner::selection::{Objects, controller};
 use stead_planner::start::Start;
+use stead_planner::traces::Traces;
 use stead_planner::{coordination, target};
 use stead_transfer::manifest::Manifest;
 use stead_transfer::protocol::SetRecord;
@@ -72,6 +75,24 @@ pub fn live_claims(client: Client, namespace: &str) -> Result<Claims> {
     Ok(claims_in(&read(client, namespace, &KINDS)?))
 }
 
+/// The same as the status counts.
+fn traces(client: Client, namespace: &str, volumes: &Objects) -> Result<Traces> {
+    let mut traces = Traces::default();
+    for (name, archived) in archived_claims::read(client.data_dir) {
+        for claim in archived {
+            traces.add(name.clone(), claim.time);
+        }
+    }
+    for (claim, time) in volumes.values().filter_map(trace_of) {
+        traces.add(claim, time);
+    }
+    let contents = read(client, "", &[SNAPSHOT_CONTENT])?;
+    let content = |name: &str| contents.get(&Key::new(SNAPSHOT_CONTENT, "", name)).cloned();
+    let snapshots = read(client, namespace, &[SNAPSHOT])?;
+    traces.add_snapshots(snapshots.values().filter_map(|one| Point::of_snapshot(one, content)));
+    Ok(traces)
+}
+
 impl Catalog {
     /// Adds the findings of checks, and the results of drills that have not reached their repository yet.
     pub fn add_findings(&mut self, client: Client) -> Result<()> {
@@ -81,7 +102,10 @@ impl Catalog {
         let nodes = read(client, "", &[NODE])?;
         let has_node =
             |volume: &Value| node_of(volume).is_some_and(|node| nodes.contains_key(&Key::new(NODE, "", node)));
-        self.retained = retained::by_claim(read(client, "", &[VOLUME])?.values(), has_node);
+        let volumes = read(client, "", &[VOLUME])?;
+        self.retained = retained::by_claim(volumes.values(), has_node);
+        self.traces = traces(client, namespace, &volumes)?;
+        self.traces.add_to(&mut self.live);
         let backups = read(client, namespace, &[SET_BACKUP])?;
         add_failed_drills(&backups, &mut self.entries);
         let statuses = Vec::from_iter(backups.values().map(BackupStatus::of_value));

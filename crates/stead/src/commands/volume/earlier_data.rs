@@ -4,13 +4,14 @@ use anyhow::Result;
 use jiff::Timestamp;
 use stead_api::Key;
 use stead_client::Client;
-use stead_control::facts::volume::retained_since;
+use stead_control::facts::volume::{provisioned_at, trace_of};
 use stead_control::facts::volume_start;
 use stead_control::names::VOLUME;
 use stead_json::Value;
 use stead_kinds::statefulset::EMPTIED;
-use stead_planner::claims::name_of;
+use stead_planner::claims::{Claim, name_of};
 use stead_planner::point::{Form, Point};
+use stead_planner::replacements::Beginning;
 use stead_planner::start::Start;
 use stead_planner::target::Target;
 
@@ -54,12 +55,12 @@ pub fn warn(client: Client, volume: &Value) -> Result<()> {
     Ok(())
 }
 
-/// How the data of an orphan has started, which only a backup of it can tell. Without one, any backup may have more.
+/// How the data of an orphan has started, which only a backup of it can tell. Without one, any older data may be more.
 pub fn examine_orphan(client: Client, claim: &Key, orphan: &Data) -> Start {
     let name = &orphan.directory;
     // The adoption reports a repository that does not answer.
     let saved = start_in_backup(client, claim, orphan).ok().flatten();
-    let start = saved.unwrap_or(Start::EmptyAt(stead_io::clock::now()));
+    let start = saved.unwrap_or_else(|| Start::EmptyAt(emptied_at(client, claim).unwrap_or_else(stead_io::clock::now)));
     let what = match start {
         Start::Settled => return start,
         Start::EmptyAt(time) if !has_backup_before(client, claim, time) => return start,
@@ -68,6 +69,12 @@ pub fn examine_orphan(client: Client, claim: &Key, orphan: &Data) -> Start {
     };
     complain!("stead: {what} may lack the data that `stead backups -n {}` shows for its claim", claim.namespace);
     start
+}
+
+/// When today's claim has started empty, if it has had nothing else. Its data is not what an orphan could lack.
+fn emptied_at(client: Client, claim: &Key) -> Option<Timestamp> {
+    let own = Claim::alone(&client.object(claim).ok()??);
+    own.created.filter(|_| own.beginning == Beginning::Emptied && own.history.is_empty())
 }
 
 fn start_in_backup(client: Client, claim: &Key, orphan: &Data) -> Result<Option<Start>> {
@@ -92,7 +99,9 @@ fn volume_before(client: Client, claim: &Key, own_name: &str, time: Timestamp) -
     let mut earlier = Vec::new();
     for volume in client.objects(VOLUME, "")? {
         let name = volume["metadata"]["name"].as_str().unwrap_or_default();
-        if let Some(since) = retained_since(&volume).filter(|since| *since <= time)
+        // The adoption is about to retain the volume that the claim has now.
+        let in_use = provisioned_at(&volume).filter(|_| volume["status"]["phase"] == "Bound");
+        if let Some(since) = trace_of(&volume).map(|(_, since)| since).or(in_use).filter(|since| *since < time)
             && name != own_name
             && named_claim(&volume) == *claim
             && volume_start::of(&volume) != Start::Emptied

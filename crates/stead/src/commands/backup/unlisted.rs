@@ -1,0 +1,49 @@
+//! Tells the server of the claims in a backup that it cannot list, so that the status notices if one is made anew.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use anyhow::Result;
+use jiff::Timestamp;
+use stead_backup_format::archived_claims;
+use stead_backup_format::manifest::Manifest;
+use stead_client::Client;
+use stead_client::profile::quoted;
+use stead_control::names::CLAIM;
+use stead_planner::claims::name_of;
+use stead_planner::traces::ArchivedClaim;
+
+use crate::commands::catalog::local;
+use crate::complain;
+
+pub fn note_archive(client: Client, manifest: &Manifest, file: &Path) {
+    // Only its user knows where an archive in a pipe ends up.
+    let path = file.canonicalize().ok().filter(|path| path.is_file() && file != Path::new("-"));
+    let place = path.map_or("ARCHIVE".into(), |path| path.display().to_string());
+    note(client, manifest, manifest.time.unwrap_or_else(Timestamp::now), &place);
+}
+
+/// The backup is written, so a failure here must not fail it.
+pub fn note(client: Client, manifest: &Manifest, time: Timestamp, place: &str) {
+    if let Err(error) = try_to_note(client, manifest, time, place) {
+        complain!("stead: `stead status` may not notice when a claim of this backup is made anew: {error:#}");
+    }
+}
+
+fn try_to_note(client: Client, manifest: &Manifest, time: Timestamp, place: &str) -> Result<()> {
+    let with_files = manifest.volumes.iter().filter(|volume| volume.files > 0);
+    let saved = BTreeSet::from_iter(with_files.filter_map(|volume| volume.claim()));
+    if saved.is_empty() {
+        return Ok(());
+    }
+    let mut claims = BTreeMap::new();
+    for (key, claim) in local::read(client, "", &[CLAIM])? {
+        let name = name_of(&key);
+        if let Some(created) = stead_api::creation::of(&claim).filter(|created| *created <= time)
+            && saved.contains(name.as_str())
+        {
+            claims.insert(name, ArchivedClaim { created, time, place: quoted(place) });
+        }
+    }
+    archived_claims::add(client.data_dir, claims)
+}

@@ -1,0 +1,132 @@
+//! An application is installed again, and the server lists no backup of its earlier claims.
+
+use serde_json::json;
+
+use crate::cluster::Cluster;
+use crate::plans::{agree, refused};
+use crate::replaced_claims::{RETAIN, advice, install};
+use crate::sets;
+
+/// A cluster whose set has a file `orders`, and no backup.
+fn unprotected(name: &str) -> Cluster {
+    let cluster = sets::cluster(name, 1);
+    install(&cluster);
+    cluster.kubectl("-n shop exec db-0 -- touch /data/orders").ok();
+    cluster
+}
+
+fn retain(cluster: &Cluster) -> String {
+    let volume = cluster.value("pvc data-db-0 -n shop", "{.spec.volumeName}");
+    cluster.kubectl(&format!("patch pv {volume} -p '{RETAIN}'")).ok();
+    volume
+}
+
+fn reinstall(cluster: &Cluster) {
+    cluster.kubectl("delete namespace shop").ok();
+    install(cluster);
+}
+
+fn follow(cluster: &Cluster, command: &str) {
+    cluster.sh(&format!("{command} --yes --data-dir data")).ok();
+}
+
+/// Backs up the empty claims, which no restore may then take unasked.
+fn back_up_empty(cluster: &Cluster) {
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    cluster.stead("backup sts/db -n shop --to disk").ok();
+    cluster.stead("status").says("shop/db survives a restart; ");
+    cluster.stead("backups sts/db -n shop").says("a claim may be empty");
+    assert!(refused(cluster, "restore sts/db -n shop --yes").contains("claim shop/data-db-0 may be EMPTY"));
+}
+
+#[track_caller]
+fn is_empty_and_asked(cluster: &Cluster) {
+    cluster.eventually("kubectl -n shop exec db-0 -- test ! -e /data/orders");
+    assert!(advice(cluster, "kubectl").contains(" pvc data-db-0 stead.local/"));
+}
+
+fn has_orders_and_no_problem(cluster: &Cluster) {
+    cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/orders");
+    cluster.eventually("stead status --check --data-dir data");
+}
+
+#[test]
+fn a_retained_volume_keeps_the_empty_claim_from_counting_as_safe() {
+    let cluster = &unprotected("beside-retained");
+    let full = retain(cluster);
+    reinstall(cluster);
+    back_up_empty(cluster);
+    is_empty_and_asked(cluster);
+
+    // The question outlasts a restore of the empty claim.
+    cluster.kubectl("-n shop delete sts/db pvc/data-db-0 pvc/data-db-1").ok();
+    agree(cluster, "restore sts/db -n shop --yes");
+    cluster.wait("sts/db -n shop", "condition=RolloutComplete");
+    cluster.stead("status").says(&format!("`stead volume adopt {full}`"));
+
+    cluster.stead(&format!("volume adopt {full} --yes")).ok();
+    has_orders_and_no_problem(cluster);
+}
+
+#[test]
+fn the_question_returns_with_the_empty_data() {
+    let cluster = &unprotected("empty-again");
+    let full = retain(cluster);
+    reinstall(cluster);
+    back_up_empty(cluster);
+    let empty = cluster.value("pvc data-db-0 -n shop", "{.spec.volumeName}");
+    let adopt = |volume: &str| cluster.stead(&format!("volume adopt {volume} --yes 2>&1")).ok();
+    adopt(&full);
+    has_orders_and_no_problem(cluster);
+    assert!(adopt(&empty).contains("may lack its data"));
+    is_empty_and_asked(cluster);
+    assert_eq!(advice(cluster, "stead volume adopt"), format!("stead volume adopt {full}"));
+    adopt(&full);
+    has_orders_and_no_problem(cluster);
+
+    // Only the undo has the orders then.
+    let said = cluster.sh(refused(cluster, "restore sts/db -n shop --yes").lines().last().unwrap()).ok();
+    is_empty_and_asked(cluster);
+    let undo = said.lines().find_map(|line| line.strip_prefix("To undo this:")).expect(&said);
+    assert!(!cluster.sh(&format!("{undo} --yes 2>&1")).ok().contains("may be EMPTY"));
+    has_orders_and_no_problem(cluster);
+}
+
+#[test]
+fn a_snapshot_of_the_earlier_claim_asks_until_it_is_deleted() {
+    let cluster = &unprotected("beside-snapshot");
+    let snapshot = json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshot",
+        "metadata": {"name": "by-hand", "namespace": "shop"}, "spec": {"source": {"persistentVolumeClaimName": "data-db-0"}}});
+    cluster.apply(&snapshot.to_string());
+    cluster.wait("volumesnapshot/by-hand -n shop", "jsonpath={.status.readyToUse}=true");
+    cluster.sh("kubectl -n shop scale sts db --replicas 0 && kubectl -n shop delete pvc data-db-0").ok();
+    cluster.kubectl("-n shop scale sts db --replicas 2").ok();
+    cluster.eventually("kubectl -n shop wait pod/db-1 --for condition=Ready");
+    back_up_empty(cluster);
+    cluster.stead("backups sts/db -n shop").says("by-hand");
+    is_empty_and_asked(cluster);
+    cluster.kubectl("-n shop delete volumesnapshot by-hand").ok();
+    cluster.stead("status --check").ok();
+}
+
+#[test]
+fn the_status_names_the_archive_after_a_second_reinstallation() {
+    let cluster = &unprotected("named-archive");
+    cluster.stead("backup --volumes 'the orders.tar'").ok();
+    reinstall(cluster);
+    back_up_empty(cluster);
+    reinstall(cluster);
+    let status = cluster.stead("status").out;
+    follow(cluster, status.split("If it had stayed empty, `").nth(1).expect(&status).split('`').next().unwrap());
+    has_orders_and_no_problem(cluster);
+}
+
+#[test]
+fn a_repository_that_only_a_command_has_named_shows_the_reinstallation() {
+    let cluster = &unprotected("beside-unlisted");
+    cluster.sh("RESTIC_PASSWORD=secret stead backup --to local:$PWD/repository --data-dir data").ok();
+    cluster.stead("status --check").ok();
+    reinstall(cluster);
+    cluster.sh(&advice(cluster, "kubectl")).ok();
+    cluster.stead("status --check").ok();
+}
