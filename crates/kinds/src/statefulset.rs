@@ -22,7 +22,7 @@ use crate::validation::{
 use crate::workload::{self, validate_pods, view, workload};
 use crate::{Behavior, Column, Hooks, Kind};
 
-/// On a claim: when its set has created it empty, in the place of one that was deleted. The volume of that claim has
+/// On a claim: when it has started empty in the place of a deleted one, as its set or an orphan shows. Its volume has
 /// it too, until the claim gets older data or is accepted.
 pub const EMPTIED: &str = "stead.local/emptied";
 

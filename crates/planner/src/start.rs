@@ -20,7 +20,7 @@ pub enum Start {
     Settled,
     /// It was empty at this time, so it lacks what an older backup of a claim with its name has.
     EmptyAt(Timestamp),
-    /// A set has made it empty, in the place of a deleted claim.
+    /// It was made empty in the place of a deleted claim, by a set or beside an orphan.
     Emptied,
 }
 

@@ -75,6 +75,8 @@ pub enum Link {
     CopyOf(String),
     /// The Leases of the nodes that report a copy of the volume with this name.
     HoldsCopy(String),
+    /// The Leases of the nodes that report a copy which the claim `NAMESPACE/NAME` has used.
+    HoldsCopyOfClaim(String),
     /// The Leases of the nodes that report any copy, or are told to delete one.
     HoldsCopies,
     /// Volumes whose copy is closed, missing, diverged or being adopted.

@@ -93,6 +93,38 @@ fn the_question_returns_with_the_empty_data() {
 }
 
 #[test]
+fn a_volume_that_its_owner_reserves_by_name_answers_by_its_data() {
+    let cluster = &unprotected("reserved-by-name");
+    let full = retain(cluster);
+    reinstall(cluster);
+    let empty = retain(cluster);
+    let install_on = |volume: &str| {
+        cluster.kubectl("delete namespace shop").ok();
+        cluster.eventually(&format!("kubectl get pv {volume} -o yaml | grep -q stead.local/data-start"));
+        cluster.wait(&format!("pv/{volume}"), "jsonpath={.status.phase}=Released");
+        cluster.kubectl(&format!(r#"patch pv {volume} -p '{{"spec": {{"claimRef": {{"uid": null}}}}}}'"#)).ok();
+        install(cluster);
+    };
+    install_on(&full);
+    has_orders_and_no_problem(cluster);
+    install_on(&empty);
+    is_empty_and_asked(cluster);
+}
+
+#[test]
+fn a_claim_that_starts_beside_an_orphan_is_in_question() {
+    let cluster = &unprotected("beside-orphan");
+    let full = retain(cluster);
+    cluster.sh(&format!("kubectl delete namespace shop && kubectl delete pv {full}")).ok();
+    cluster.eventually(&format!("kubectl -n kube-node-lease get leases -o yaml | grep -q {full}"));
+    install(cluster);
+    back_up_empty(cluster);
+    is_empty_and_asked(cluster);
+    cluster.stead(&format!("volume adopt {full} --yes")).ok();
+    has_orders_and_no_problem(cluster);
+}
+
+#[test]
 fn a_snapshot_of_the_earlier_claim_asks_until_it_is_deleted() {
     let cluster = &unprotected("beside-snapshot");
     let snapshot = json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshot",

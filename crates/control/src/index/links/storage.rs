@@ -65,7 +65,8 @@ pub fn of_lease(lease: &Object) -> Vec<Link> {
         return Vec::new();
     }
     let report = Report::of(lease, HELD).unwrap_or_default();
-    let mut links: Vec<Link> = report.into_volumes().map(Link::HoldsCopy).collect();
+    let mut links = Vec::from_iter(report.copies.values().map(|copy| Link::HoldsCopyOfClaim(copy.claim.clone())));
+    links.extend(report.into_volumes().map(Link::HoldsCopy));
     if !links.is_empty() || lease.meta.annotation(SUPERSEDED).is_some() {
         links.push(Link::HoldsCopies);
     }

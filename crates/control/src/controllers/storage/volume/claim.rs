@@ -8,6 +8,10 @@ use stead_apiserver::admission::default_storage_class;
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::persistentvolume::disks::Share;
+use stead_kinds::persistentvolume::identity::{HELD, Report};
+use stead_kinds::statefulset::EMPTIED;
+use stead_planner::claims::{Claim, name_of};
+use stead_planner::replacements::Beginning;
 use stead_planner::start::{DATA_START, Start};
 
 use super::disk_room::{self, Demand};
@@ -248,13 +252,17 @@ fn bind_to(view: &View, claim: &Arc<Object>, volume: &Arc<Object>, plan: &mut Pl
         merge_status(&mut value, &first_bound_status(&volume.value()));
         plan.with_status = true;
     }
-    let start = start_of_source(view, &value, volume).filter(|start| *start != Start::Settled);
+    let of_source = start_of_source(view, &value, volume).filter(|start| *start != Start::Settled);
+    let start = of_source.or_else(|| start_of_reserved(claim, volume));
     if value["spec"]["volumeName"].as_str().unwrap_or_default().is_empty() {
         value["spec"]["volumeName"] = json!(&*volume.key.name);
         value["metadata"]["annotations"][BOUND_BY_CONTROLLER] = json!("yes");
     }
     value["metadata"]["annotations"][BIND_COMPLETED] = json!("yes");
     put(&mut value["metadata"]["annotations"], DATA_START, start.map(Start::annotation));
+    if starts_beside_orphan(view, claim, volume) {
+        value["metadata"]["annotations"][EMPTIED] = facts::time(view.now);
+    }
     if let Some(provisioner) = volume.meta.annotation(directory::PROVISIONED_BY) {
         value["metadata"]["annotations"][STORAGE_PROVISIONER] = json!(provisioner);
     }
@@ -280,6 +288,31 @@ fn start_of_source(view: &View, claim: &Value, volume: &Object) -> Option<Start>
     let content = snapshot::bound_content(view, snapshot)?;
     // Earlier releases have noted nothing, so any older backup may have more.
     Start::noted_on(&content.value()).or(content.meta.creation_timestamp.map(Start::EmptyAt))
+}
+
+/// How the data has started in a retained volume whose owner has removed only the uid from its `claimRef`.
+fn start_of_reserved(claim: &Object, volume: &Object) -> Option<Start> {
+    let is_reserved_by_name =
+        matching::names_claim(volume, claim) && volume.meta.annotation(BOUND_BY_CONTROLLER).is_none();
+    let has_had_claim = [DATA_START, EMPTIED].iter().any(|name| volume.meta.annotation(name).is_some());
+    // A claim that names the volume itself needs no note for settled data.
+    (is_reserved_by_name && has_had_claim && volume_name(claim).is_none()).then(|| volume_start::of(&volume.value()))
+}
+
+/// Whether a claim gets a new, empty volume while a node has the directory of an earlier claim with its name.
+///
+/// The node does not know the age of that directory, so only now is it certain to be the older one.
+fn starts_beside_orphan(view: &View, claim: &Object, volume: &Object) -> bool {
+    let name = name_of(&claim.key);
+    let has_orphan = view.linked(&Link::HoldsCopyOfClaim(name.clone())).any(|lease| {
+        let copies = Report::of(lease, HELD).unwrap_or_default().copies;
+        copies.iter().any(|(directory, copy)| copy.claim == name && view.get(VOLUME, "", directory).is_none())
+    });
+    if !has_orphan || !volume.key.name.contains(&claim.meta.uid) {
+        return false;
+    }
+    let own = Claim::alone(&claim.value());
+    own.beginning == Beginning::Unknown && !own.is_heir()
 }
 
 /// Keeps a claim Bound as long as its volume refers to it. Otherwise it becomes Lost.
