@@ -18,7 +18,7 @@ pub use self::hold::release_new_series;
 use crate::listing::Backup;
 
 /// It leaves time to miss a deleted claim, and bounds what claims with ever new names can keep.
-const MISSING_CLAIM_HOLD: SignedDuration = SignedDuration::from_hours(4 * 7 * 24);
+pub const MISSING_CLAIM_HOLD: SignedDuration = SignedDuration::from_hours(4 * 7 * 24);
 
 /// As with `restic forget`: the last ones, and the last one of so many days, weeks and months that have a backup, in
 /// UTC.

@@ -142,6 +142,30 @@ fn a_snapshot_of_the_earlier_claim_asks_until_it_is_deleted() {
 }
 
 #[test]
+fn the_last_archive_of_the_earlier_claim_stays_until_the_question_is_answered() {
+    let cluster = &unprotected("beside-archive");
+    // Archives are named after their second.
+    let back_up = || {
+        cluster.eventually("! ls kept/stead-$(date -u +%Y%m%dT%H%M%SZ).tar.gz");
+        cluster.stead("backup --volumes --to ./kept --keep 1 2>&1").ok()
+    };
+    back_up();
+    let full = cluster.sh("ls kept").ok().trim().to_owned();
+    cluster.stead("status --check").ok();
+    cluster.kubectl("delete namespace shop").ok();
+    back_up();
+    assert!(back_up().contains(&format!("{full} stays for up to four weeks")));
+    install(cluster);
+    let said = back_up();
+    assert!(said.contains(&format!("{full} stays: claim shop/data-db-")), "{said}");
+
+    follow(cluster, &advice(cluster, "stead restore"));
+    has_orders_and_no_problem(cluster);
+    back_up();
+    cluster.sh(&format!("test ! -e kept/{full}")).ok();
+}
+
+#[test]
 fn the_status_names_the_archive_after_a_second_reinstallation() {
     let cluster = &unprotected("named-archive");
     cluster.stead("backup --volumes 'the orders.tar'").ok();

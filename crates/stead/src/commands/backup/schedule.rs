@@ -1,7 +1,8 @@
 //! `stead backup --to DIR`: archives that are named after their time, again and again, of which the newest are kept.
 //!
 //! Guarantee: the last archive with files of a volume stays for as long as newer archives have that volume empty or
-//! leave it out.
+//! leave it out, and for as long as a claim that has replaced its claim may lack them. That of a deleted claim
+//! stays for four weeks, as in a repository, but such archives at most double the count that the user has made room for.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,9 +16,14 @@ use stead_backup_format::archive::manifest_of;
 use stead_backup_format::manifest::Manifest;
 use stead_backup_format::schedules;
 use stead_cli::flags::Backup;
+use stead_client::Client;
+use stead_planner::claims::{Claims, SavedClaim};
+use stead_planner::replacements::in_question;
+use stead_planner::retention::MISSING_CLAIM_HOLD;
 
 use super::hook_failure::HookFailure;
 use super::repository::ReadOnly;
+use crate::commands::catalog::local::live_claims;
 use crate::complain;
 
 const BEGIN: &str = "stead-";
@@ -67,21 +73,59 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
     let Some(keep) = asked.keep else { return HookFailure::check(&newest) };
     let mut covered: BTreeSet<String> = with_files(&newest).collect();
     let mut has_volumes = newest.has_volumes;
+    let live = live_claims(Client::new(&asked.cluster.data_dir), "").context("no older archive was removed")?;
+    let mut held_count = 0;
     // The clock may have been set back, so the new archive need not have the last name.
     for (age, older) in names(directory, END)?.into_iter().filter(|other| *other != name).rev().enumerate() {
         let manifest = manifest_of(&directory.join(&older)).unwrap_or_default();
         let mut only_here: Vec<String> =
             with_files(&manifest).filter(|volume| covered.insert(volume.clone())).collect();
-        // A volume that was deleted ages out.
+        let replaced = replaced_claim(&manifest, &only_here, &live);
+        let deleted = deleted_claim(&manifest, &only_here, &newest, &live);
         only_here.retain(|volume| !has_volumes || newest.find(volume).is_some());
         has_volumes |= manifest.has_volumes;
-        match only_here.first() {
-            _ if age + 1 < keep.get() => {}
-            Some(volume) => complain!("stead: {older} stays: no later archive has files of volume {volume}"),
-            None => remove(&[older], directory),
+        if age + 1 < keep.get() {
+            continue;
+        }
+        if let Some(volume) = only_here.first() {
+            complain!("stead: {older} stays: no later archive has files of volume {volume}");
+        } else if let Some(claim) = replaced {
+            complain!(
+                "stead: {older} stays: claim {claim} was made anew since, and may lack its data; see `stead status`"
+            );
+        } else if let Some(claim) = deleted {
+            held_count += 1;
+            let is_recent =
+                manifest.time.is_some_and(|time| Timestamp::now().duration_since(time) < MISSING_CLAIM_HOLD);
+            if is_recent && held_count <= keep.get() {
+                complain!("stead: {older} stays for up to four weeks: it is the last with the deleted claim {claim}");
+            } else {
+                complain!("stead: {older} is removed; it was the last with the deleted claim {claim}");
+                remove(&[older], directory);
+            }
+        } else {
+            remove(&[older], directory);
         }
     }
     HookFailure::check(&newest)
+}
+
+/// A claim whose owner is still asked for the data that one of these volumes has in the archive.
+fn replaced_claim<'a>(archive: &'a Manifest, volumes: &[String], live: &Claims) -> Option<&'a str> {
+    if volumes.is_empty() {
+        return None;
+    }
+    // An archive of an earlier release has no time, and is older than any that has.
+    let saved = SavedClaim { time: archive.time.unwrap_or_default(), created: None };
+    let open = in_question(live, &|claim| live[claim].lacks(saved));
+    let mut claims = volumes.iter().filter_map(|volume| archive.find(volume)?.claim());
+    claims.find(|claim| open.contains(claim) && live[*claim].lacks(saved))
+}
+
+/// A claim of one of these volumes of the archive that the cluster no longer has.
+fn deleted_claim<'a>(archive: &'a Manifest, volumes: &[String], newest: &Manifest, live: &Claims) -> Option<&'a str> {
+    let gone = volumes.iter().filter(|volume| newest.find(volume).is_none());
+    gone.filter_map(|volume| archive.find(volume)?.claim()).find(|claim| !live.contains_key(*claim))
 }
 
 fn with_files(manifest: &Manifest) -> impl Iterator<Item = String> {
