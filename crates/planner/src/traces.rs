@@ -20,7 +20,7 @@ pub struct ArchivedClaim {
     pub place: String,
 }
 
-/// The first time at which a claim with each name had data that is still in a retained volume, a snapshot or an archive.
+/// For each name, when a claim first had data that is still on a retained volume, in a snapshot or in an archive.
 #[derive(Clone, Debug, Default)]
 pub struct Traces(BTreeMap<String, Timestamp>);
 

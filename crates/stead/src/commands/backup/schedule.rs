@@ -2,7 +2,7 @@
 //!
 //! Guarantee: the last archive with files of a volume stays for as long as newer archives have that volume empty or
 //! leave it out, and for as long as a claim that has replaced its claim may lack them. That of a deleted claim
-//! stays for four weeks, as in a repository, but such archives at most double the count that the user has made room for.
+//! stays for four weeks, as in a repository, but such archives at most double the count of `--keep`.
 
 use std::collections::BTreeSet;
 use std::fs;
