@@ -128,9 +128,9 @@ impl Claim {
 
     /// Whether it [lacks](Claim::lacks) data that has left a trace, or that it has had itself before its last restore.
     pub fn lacks_traced_data(&self) -> bool {
-        let start = self.start();
-        let had_before = self.history.received().filter(|restore| ![start, Start::Emptied].contains(&restore.start));
-        let mut times = had_before.map(|restore| restore.to).chain(self.first_trace);
+        let mut received = self.history.received();
+        received.retain(|(start, _)| ![self.start(), Start::Emptied].contains(start));
+        let mut times = received.into_iter().map(|(_, time)| time).chain(self.first_trace);
         times.any(|time| self.lacks(SavedClaim { time, created: None }))
     }
 

@@ -169,9 +169,18 @@ impl History {
         self.in_force().into_iter().find(|restore| Some(restore.to) < created)
     }
 
-    /// The restores that have given the claim data of a known time.
-    pub fn received(&self) -> impl Iterator<Item = &Restore> {
-        self.0.iter().filter(|restore| ![Timestamp::UNIX_EPOCH, restore.at].contains(&restore.to))
+    /// How the data that each restore has brought had started, and a time at which a claim surely had that data.
+    pub fn received(&self) -> Vec<(Start, Timestamp)> {
+        let mut received = Vec::new();
+        for restore in &self.0 {
+            // A restore to a time before the claim existed empties it, and notes that as settled.
+            if restore.start == Start::Settled && restore.left.is_none() {
+                continue;
+            }
+            let time = Some(restore.to).filter(|time| *time != Timestamp::UNIX_EPOCH).or(restore.start.empty_at());
+            received.extend(time.map(|time| (restore.start, time)));
+        }
+        received
     }
 
     /// The last restore, unless the other history has it too.
