@@ -21,9 +21,21 @@ pub fn read(data_dir: &Path) -> ArchivedClaims {
 
 /// Notes the claims of a new backup.
 pub fn add(data_dir: &Path, claims: BTreeMap<String, ArchivedClaim>) -> Result<()> {
+    change(data_dir, |all| with_claims(all, claims, NAMES_MAX))
+}
+
+pub fn forget(data_dir: &Path, place: &str) -> Result<()> {
+    change(data_dir, |mut all| {
+        all.values_mut().for_each(|namesakes| namesakes.retain(|claim| claim.place != place));
+        all.retain(|_, namesakes| !namesakes.is_empty());
+        all
+    })
+}
+
+fn change(data_dir: &Path, changed: impl FnOnce(ArchivedClaims) -> ArchivedClaims) -> Result<()> {
     let turn = File::create(data_dir.join(stead_client::RUN).join("archived-claims.lock"))?;
     turn.lock()?;
-    let all = with_claims(read(data_dir), claims, NAMES_MAX);
+    let all = changed(read(data_dir));
     stead_io::files::write_private(&data_dir.join(FILE), &serde_json::to_vec(&all)?)
 }
 

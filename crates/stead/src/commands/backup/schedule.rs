@@ -2,7 +2,7 @@
 //!
 //! Guarantee: the last archive with files of a volume stays for as long as newer archives have that volume empty or
 //! leave it out, and for as long as a claim that has replaced its claim may lack them. That of a deleted claim
-//! stays for four weeks, as in a repository, but such archives at most double the count of `--keep`.
+//! stays for four weeks, as in a repository, but for no more applications than `--keep` counts.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -23,6 +23,7 @@ use stead_planner::retention::MISSING_CLAIM_HOLD;
 
 use super::hook_failure::HookFailure;
 use super::repository::ReadOnly;
+use super::unlisted;
 use crate::commands::catalog::local::live_claims;
 use crate::complain;
 
@@ -74,14 +75,14 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
     let mut covered: BTreeSet<String> = with_files(&newest).collect();
     let mut has_volumes = newest.has_volumes;
     let live = live_claims(Client::new(&asked.cluster.data_dir), "").context("no older archive was removed")?;
-    let mut held_count = 0;
+    let mut hold = Hold { room: keep.get(), claims: BTreeSet::new() };
     // The clock may have been set back, so the new archive need not have the last name.
     for (age, older) in names(directory, END)?.into_iter().filter(|other| *other != name).rev().enumerate() {
         let manifest = manifest_of(&directory.join(&older)).unwrap_or_default();
         let mut only_here: Vec<String> =
             with_files(&manifest).filter(|volume| covered.insert(volume.clone())).collect();
         let replaced = replaced_claim(&manifest, &only_here, &live);
-        let deleted = deleted_claim(&manifest, &only_here, &newest, &live);
+        let deleted = deleted_claims(&manifest, &only_here, &newest, &live);
         only_here.retain(|volume| !has_volumes || newest.find(volume).is_some());
         has_volumes |= manifest.has_volumes;
         if age + 1 < keep.get() {
@@ -93,17 +94,13 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
             complain!(
                 "stead: {older} stays: claim {claim} was made anew since, and may lack its data; see `stead status`"
             );
-        } else if let Some(claim) = deleted {
-            held_count += 1;
-            let is_recent =
-                manifest.time.is_some_and(|time| Timestamp::now().duration_since(time) < MISSING_CLAIM_HOLD);
-            if is_recent && held_count <= keep.get() {
-                complain!("stead: {older} stays for up to four weeks: it is the last with the deleted claim {claim}");
-            } else {
-                complain!("stead: {older} is removed; it was the last with the deleted claim {claim}");
-                remove(&[older], directory);
-            }
+        } else if hold.takes(&deleted, manifest.time) {
+            complain!("stead: {older} stays for now: it is the last with a deleted claim {}", deleted[0]);
         } else {
+            if let Some(claim) = deleted.first() {
+                complain!("stead: {older} is removed; it was the last with the deleted claim {claim}");
+            }
+            unlisted::forget_archive(&asked.cluster.data_dir, &directory.join(&older));
             remove(&[older], directory);
         }
     }
@@ -122,10 +119,31 @@ fn replaced_claim<'a>(archive: &'a Manifest, volumes: &[String], live: &Claims) 
     claims.find(|claim| open.contains(claim) && live[*claim].lacks(saved))
 }
 
-/// A claim of one of these volumes of the archive that the cluster no longer has.
-fn deleted_claim<'a>(archive: &'a Manifest, volumes: &[String], newest: &Manifest, live: &Claims) -> Option<&'a str> {
+/// The claims of these volumes of the archive that the cluster no longer has.
+fn deleted_claims<'a>(archive: &'a Manifest, volumes: &[String], newest: &Manifest, live: &Claims) -> Vec<&'a str> {
     let gone = volumes.iter().filter(|volume| newest.find(volume).is_none());
-    gone.filter_map(|volume| archive.find(volume)?.claim()).find(|claim| !live.contains_key(*claim))
+    gone.filter_map(|volume| archive.find(volume)?.claim()).filter(|claim| !live.contains_key(*claim)).collect()
+}
+
+/// Chooses among the last archives of deleted claims, which it has to see from the newest to the oldest.
+struct Hold {
+    room: usize,
+    claims: BTreeSet<String>,
+}
+
+impl Hold {
+    fn takes(&mut self, deleted: &[&str], time: Option<Timestamp>) -> bool {
+        // The later claim with that name may have been empty, so its archive must not push this one out.
+        if !deleted.iter().any(|claim| self.claims.contains(*claim)) {
+            let is_recent = time.is_some_and(|time| Timestamp::now().duration_since(time) < MISSING_CLAIM_HOLD);
+            if deleted.is_empty() || !is_recent || self.room == 0 {
+                return false;
+            }
+            self.room -= 1;
+        }
+        self.claims.extend(deleted.iter().map(|claim| (*claim).to_owned()));
+        true
+    }
 }
 
 fn with_files(manifest: &Manifest) -> impl Iterator<Item = String> {
@@ -155,6 +173,17 @@ fn remove(names: &[String], directory: &Path) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_archive_of_a_deleted_claim_pushes_out_one_of_its_predecessor() {
+        let recent = Some(Timestamp::now());
+        let old = Some(Timestamp::UNIX_EPOCH);
+        let mut hold = Hold { room: 1, claims: BTreeSet::new() };
+        assert!(!hold.takes(&[], recent) && !hold.takes(&["old"], old));
+        assert!(hold.takes(&["db-0", "db-1"], recent));
+        assert!(!hold.takes(&["other"], recent));
+        assert!(hold.takes(&["db-1"], recent) && hold.takes(&["db-0"], old));
+    }
 
     #[test]
     fn only_archives_of_backups_are_counted() {

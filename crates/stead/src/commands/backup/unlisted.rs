@@ -23,6 +23,14 @@ pub fn note_archive(client: Client, manifest: &Manifest, file: &Path) {
     note(client, manifest, manifest.time.unwrap_or_else(Timestamp::now), &place);
 }
 
+/// Call this before the archive is removed, so that no advice names it.
+pub fn forget_archive(data_dir: &Path, file: &Path) {
+    let Ok(path) = file.canonicalize() else { return };
+    if let Err(error) = archived_claims::forget(data_dir, &quoted(&path.display().to_string())) {
+        complain!("stead: `stead status` may still name {}: {error:#}", file.display());
+    }
+}
+
 /// The backup is written, so a failure here must not fail it.
 pub fn note(client: Client, manifest: &Manifest, time: Timestamp, place: &str) {
     if let Err(error) = try_to_note(client, manifest, time, place) {
