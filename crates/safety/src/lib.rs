@@ -4,6 +4,7 @@
 //! objects do not show, such as the disk behind a directory of backups, is [`Outcome::Depends`] and never a yes.
 
 mod buckets;
+mod earlier_snapshots;
 pub mod fill;
 pub mod mounts;
 mod points;

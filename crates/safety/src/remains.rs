@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use stead_api::Object;
 use stead_control::facts::{cluster, volume, volume_start};
-use stead_control::names::{SET_BACKUP, SNAPSHOT_CONTENT, VOLUME};
+use stead_control::names::{DIRECTORY_PROVISIONER, SET_BACKUP, SNAPSHOT_CONTENT, VOLUME};
 use stead_control::retained_backup;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupStatus, RetainedRecord};
@@ -35,7 +35,7 @@ pub struct Remains {
     /// When the data of each generation has started empty, and what is left from before that. The latest comes first.
     earlier: Vec<(Timestamp, Generation)>,
     /// The last volume of each pod, if that had started empty. It may have writes that no generation has.
-    emptied: Vec<String>,
+    emptied: Vec<Retained>,
 }
 
 /// The latest data from before a time.
@@ -57,7 +57,9 @@ struct Generation {
 struct Retained {
     since: Timestamp,
     created: Option<Timestamp>,
-    volume: String,
+    /// The command that gives it back.
+    command: String,
+    is_adoptable: bool,
     claim: String,
     /// See [`volume::made_for_claim_at`].
     made_at: Option<Timestamp>,
@@ -68,10 +70,18 @@ impl Retained {
     /// The volume of an unfinished adoption counts as the latest.
     fn of(object: &Object) -> Option<Retained> {
         let value = object.value();
+        let name = &object.key.name;
+        let is_adoptable = object.meta.annotation("pv.kubernetes.io/provisioned-by") == Some(DIRECTORY_PROVISIONER);
+        let command = if is_adoptable {
+            format!("`stead volume adopt {name}`")
+        } else {
+            format!(r#"`kubectl patch pv {name} -p '{{"spec":{{"claimRef":{{"uid":null}}}}}}'`"#)
+        };
         Some(Retained {
             since: volume::adopting_claim(&value).map(|_| Timestamp::MAX).or(volume::retained_since(&value))?,
             created: object.meta.created(),
-            volume: object.key.name.to_string(),
+            command,
+            is_adoptable,
             claim: name_of(&volume::claim_of(object)?),
             made_at: volume::made_for_claim_at(&value),
             start: volume_start::of(&value),
@@ -187,9 +197,14 @@ impl Remains {
         let mut emptied = Vec::new();
         for pod in pods {
             let last = search.volumes.iter().rfind(|one| pod.contains(&one.claim.as_str()));
-            emptied.extend(last.filter(|one| one.start == Start::Emptied).map(|one| one.volume.clone()));
+            emptied.extend(last.filter(|one| one.start == Start::Emptied).cloned());
         }
         Remains { last, earlier, emptied }
+    }
+
+    /// Whether neither a retained volume nor a backup has later data than this snapshot from before the accident.
+    pub fn are_older_than(&self, time: Timestamp) -> bool {
+        !self.last.are_volumes_best() && self.last.last_backup.is_none_or(|saved| saved.time < time)
     }
 
     pub fn way_back(&self, application: &Target, has_other_replicas: bool) -> String {
@@ -211,7 +226,7 @@ impl Remains {
             way_back += &format!(". If {condition}, {}", generation.way_back(application, has_other_replicas));
         }
         if !self.emptied.is_empty() {
-            let adoptions = adoption_commands(self.emptied.iter());
+            let adoptions = adoption_commands(&self.emptied);
             way_back += &format!("; if you need what was written after an earlier accident instead, run {adoptions}");
         }
         // Only the nodes know the directories whose PersistentVolume was deleted.
@@ -231,7 +246,7 @@ impl Generation {
     }
 
     fn adoptions(&self) -> String {
-        let commands = adoption_commands(self.retained.iter().map(|one| &one.volume));
+        let commands = adoption_commands(&self.retained);
         match self.retained.len() {
             1 => format!("{commands} brings back a retained volume"),
             ..=VOLUMES_NAMED_MAX => format!("{commands} bring back the retained volumes"),
@@ -265,8 +280,13 @@ impl Generation {
     }
 }
 
-fn adoption_commands<'a>(volumes: impl Iterator<Item = &'a String>) -> String {
-    Vec::from_iter(volumes.take(VOLUMES_NAMED_MAX).map(|name| format!("`stead volume adopt {name}`"))).join(" and ")
+fn adoption_commands(volumes: &[Retained]) -> String {
+    let named = &volumes[..volumes.len().min(VOLUMES_NAMED_MAX)];
+    let commands = Vec::from_iter(named.iter().map(|one| one.command.as_str())).join(" and ");
+    if named.iter().all(|one| one.is_adoptable) {
+        return commands;
+    }
+    format!("{commands} (then delete the new claim and its pod, so that the next claim gets the volume)")
 }
 
 /// The retained volumes of these claims, in the order of their release.

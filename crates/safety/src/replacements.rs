@@ -10,7 +10,7 @@ use stead_kinds::statefulset::EMPTIED;
 use stead_planner::application;
 use stead_planner::claims::{Claim, Claims, KINDS, claims_in, key_of, name_of};
 use stead_planner::history::RESTORED;
-use stead_planner::point::Point;
+use stead_planner::point::{Form, Point};
 use stead_planner::replacements::{in_question, is_open_alone, may_be_empty_at};
 use stead_planner::start::DATA_START;
 use stead_planner::target::Target;
@@ -18,7 +18,7 @@ use stead_planner::traces::Traces;
 use stead_store::Snapshot;
 
 use crate::remains::{BackupTimes, Remains};
-use crate::{Outcome, Sightings, Verdict};
+use crate::{Outcome, Sightings, Verdict, earlier_snapshots};
 
 /// A message names so many claims, and so does its command.
 const CLAIMS_NAMED_MAX: usize = 8;
@@ -31,6 +31,8 @@ pub struct Question {
     /// When the first of them was created.
     since: Timestamp,
     remains: Remains,
+    /// Those that go before the remains.
+    snapshots: Vec<Point>,
     has_other_replicas: bool,
 }
 
@@ -47,7 +49,11 @@ impl Question {
 
     /// How to get the old data, and how to go on without it.
     pub fn next(&self) -> String {
-        let way_back = self.remains.way_back(&self.application, self.has_other_replicas);
+        let mut way_back = self.remains.way_back(&self.application, self.has_other_replicas);
+        if !self.snapshots.is_empty() {
+            let commands = earlier_snapshots::commands(&self.snapshots, &self.application).join(" and ");
+            way_back = format!("the earlier data is in a snapshot: run {commands}. Apart from that, {way_back}");
+        }
         let accept = self.command_to_accept();
         // The other replicas may have writes that no backup has.
         if self.has_other_replicas {
@@ -98,11 +104,18 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
             by_application.entry(claims[name].whole()).or_default().push(name);
         }
         for (application, names) in by_application {
+            let remains = Remains::of(objects, &backup_times, &sightings.histories, &by_pod(&claims, &names));
+            let mut snapshots = Vec::new();
+            for &name in names.iter().take(CLAIMS_NAMED_MAX) {
+                snapshots.extend(earlier_snapshots::latest(objects, name, &claims[name]));
+            }
+            snapshots.retain(|point| point.form == Form::Undo || remains.are_older_than(point.time));
             all.push(Question {
                 application: application.clone(),
                 claims: names.iter().map(|name| key_of(name).name.to_string()).collect(),
                 since: names.iter().filter_map(|name| claims[*name].created).min().unwrap_or_default(),
-                remains: Remains::of(objects, &backup_times, &sightings.histories, &by_pod(&claims, &names)),
+                remains,
+                snapshots,
                 has_other_replicas: has_other_replicas(&claims, application, &names),
             });
         }

@@ -5,6 +5,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use stead_api::{Key, Object};
 use stead_json::Value;
 use stead_planner::history::just_before;
+use stead_planner::start::Start;
 
 use crate::facts::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, SET_BACKUP, SET_RESTORE, SNAPSHOT, VOLUME};
 use crate::facts::state::SELECTED_NODE;
@@ -101,12 +102,14 @@ pub fn retained_since(volume: &Value) -> Option<Timestamp> {
 
 /// The claim that a retained volume has lost, as `NAMESPACE/NAME`, and the first time at which it surely had its data.
 pub fn trace_of(volume: &Value) -> Option<(String, Timestamp)> {
-    // An unfinished adoption has not given it back yet.
-    let released = adopting_claim(volume).map(|_| Timestamp::MAX).or(retained_since(volume))?;
     let reference = &volume["spec"]["claimRef"];
+    let start = Start::noted_on(volume);
+    // A volume that is reserved for the next claim has not given its data back yet.
+    let is_reserved = adopting_claim(volume).is_some() || reference["uid"].is_null() && start.is_some();
+    let released = if is_reserved { Timestamp::MAX } else { retained_since(volume)? };
     let claim = format!("{}/{}", reference["namespace"].as_str()?, reference["name"].as_str()?);
     // A static volume may be much older than its first claim.
-    Some((claim, provisioned_at(volume).or(just_before(released))?))
+    Some((claim, provisioned_at(volume).or(start.and_then(Start::empty_at)).or(just_before(released))?))
 }
 
 pub fn provisioned_at(volume: &Value) -> Option<Timestamp> {

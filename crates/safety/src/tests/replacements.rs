@@ -15,6 +15,10 @@ fn advice(world: &World, sightings: &Sightings) -> Vec<String> {
     questions(world.store.snapshot(), "", sightings).iter().map(|question| question.next()).collect()
 }
 
+fn provisioned() -> Value {
+    json!({"annotations": {"pv.kubernetes.io/provisioned-by": "stead.local/directory"}})
+}
+
 #[test]
 fn no_backup_of_an_emptied_claim_reassures_until_its_owner_answers() {
     let world = &mut world();
@@ -42,7 +46,7 @@ fn no_backup_of_an_emptied_claim_reassures_until_its_owner_answers() {
     let claim = json!({"namespace": "default", "name": "data-db-1", "uid": "deleted"});
     let spec = json!({"persistentVolumeReclaimPolicy": "Retain", "claimRef": claim});
     let status = |second| json!({"phase": "Released", "lastPhaseTransitionTime": at(second)});
-    change(world, VOLUME, "old", json!({"spec": spec, "status": status(70)}));
+    change(world, VOLUME, "old", json!({"metadata": provisioned(), "spec": spec, "status": status(70)}));
     assert!(advice(world).contains("otherwise `stead restore") && advice(world).contains("01:10Z, before the backup"));
     // An earlier adoption has left the empty volume, which is the younger one.
     change(world, VOLUME, "old", json!({"status": status(199)}));
@@ -205,7 +209,7 @@ fn volumes_are_advised_only_if_no_backup_is_newer_than_one_of_them() {
     change(world, STATEFUL_SET, "db", json!({"spec": {"volumeClaimTemplates": templates}}));
     let release = |world: &mut World, claim: &str, second| {
         let reference = json!({"namespace": "default", "name": claim, "uid": "deleted"});
-        let volume = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain", "claimRef": reference},
+        let volume = json!({"metadata": provisioned(), "spec": {"persistentVolumeReclaimPolicy": "Retain", "claimRef": reference},
             "status": {"phase": "Released", "lastPhaseTransitionTime": at(second)}});
         change(world, VOLUME, &format!("old-{claim}"), volume);
     };
@@ -229,7 +233,7 @@ fn retain(world: &mut World, name: &str, uid: &str, from: i64, to: i64) {
         "spec": {"persistentVolumeReclaimPolicy": "Retain", "claimRef": claim},
         "status": {"phase": "Released", "lastPhaseTransitionTime": at(to)}});
     if name != "static" {
-        volume["metadata"]["annotations"] = json!({"pv.kubernetes.io/provisioned-by": "stead.local/directory"});
+        volume["metadata"]["annotations"] = provisioned()["annotations"].clone();
     }
     change(world, VOLUME, name, volume);
 }
@@ -249,7 +253,11 @@ fn a_retained_volume_asks_for_the_claims_whose_data_has_started_after_it() {
     let is_asked = |empty_at, name, from, to| {
         let world = &mut with_data_from(empty_at);
         retain(world, name, "old", from, to);
-        advice(world, &Sightings::default()).concat().contains(&format!("`stead volume adopt {name}`"))
+        advice(world, &Sightings::default()).concat().contains(if name == "static" {
+            "`kubectl patch pv static "
+        } else {
+            "`stead volume adopt pvc-old`"
+        })
     };
     assert!(is_asked(400, "pvc-old", 100, 300));
     assert!(is_asked(400, "static", 100, 400), "the release has whole seconds");
@@ -284,6 +292,19 @@ fn a_snapshot_or_an_archive_asks_for_the_claims_whose_data_has_started_after_it(
         let snapshot = json!({"spec": {"source": {"persistentVolumeClaimName": "data-db-1"}},
             "status": {"readyToUse": true, "creationTime": at(copied_at)}});
         change(world, stead_control::names::SNAPSHOT, "by-hand", snapshot);
+        assert_eq!(advice(world, &Sightings::default()).len(), usize::from(is_asked));
+    }
+}
+
+#[test]
+fn a_claim_lacks_the_data_that_it_had_but_not_the_nothing_from_before_it_existed() {
+    for (start, is_asked) in [(Start::EmptyAt(at(50)), true), (Start::Settled, false)] {
+        let world = &mut world();
+        let restore = Restore { start, ..Restore::new(at(100), at(500)) };
+        let undo = Restore { start: Start::EmptyAt(at(400)), ..Restore::new(at(499), at(600)) };
+        let history = History::default().with(restore).with(undo).to_string();
+        let metadata = json!({"creationTimestamp": at(400), "annotations": {RESTORED: history}});
+        change(world, CLAIM, "data-db-1", json!({"metadata": metadata}));
         assert_eq!(advice(world, &Sightings::default()).len(), usize::from(is_asked));
     }
 }

@@ -85,11 +85,27 @@ fn the_question_returns_with_the_empty_data() {
     has_orders_and_no_problem(cluster);
 
     // Only the undo has the orders then.
-    let said = cluster.sh(refused(cluster, "restore sts/db -n shop --yes").lines().last().unwrap()).ok();
+    agree(cluster, "restore sts/db -n shop --yes");
     is_empty_and_asked(cluster);
-    let undo = said.lines().find_map(|line| line.strip_prefix("To undo this:")).expect(&said);
-    assert!(!cluster.sh(&format!("{undo} --yes 2>&1")).ok().contains("may be EMPTY"));
+    let undo = advice(cluster, "stead restore");
+    assert!(!cluster.sh(&format!("{undo} --yes --data-dir data 2>&1")).ok().contains("may be EMPTY"));
     has_orders_and_no_problem(cluster);
+}
+
+#[test]
+fn the_question_returns_when_a_single_claim_is_overwritten() {
+    let cluster = &unprotected("overwritten");
+    let full = retain(cluster);
+    reinstall(cluster);
+    back_up_empty(cluster);
+    // After this restore, the adoption cannot tell from when its data is.
+    agree(cluster, "restore sts/db -n shop --yes");
+    cluster.stead(&format!("volume adopt {full} --yes")).ok();
+    has_orders_and_no_problem(cluster);
+    cluster.sh("kubectl -n shop scale sts db --replicas 0 && kubectl -n shop wait pods --all --for delete").ok();
+    cluster.stead("restore local:$PWD/repository -n shop --claim data-db-0 --overwrite").ok();
+    cluster.kubectl("-n shop scale sts db --replicas 2").ok();
+    is_empty_and_asked(cluster);
 }
 
 #[test]
@@ -109,6 +125,34 @@ fn a_volume_that_its_owner_reserves_by_name_answers_by_its_data() {
     has_orders_and_no_problem(cluster);
     install_on(&empty);
     is_empty_and_asked(cluster);
+}
+
+#[test]
+fn the_advice_for_a_static_volume_brings_it_back() {
+    let cluster = &sets::cluster("static-retained", 1);
+    let add_volumes = |names: [&str; 2]| {
+        for name in names {
+            std::fs::create_dir(cluster.dir.join(name)).unwrap();
+            let spec = json!({"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"],
+                "storageClassName": "standard", "hostPath": {"path": cluster.dir.join(name)}});
+            let volume =
+                json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec});
+            cluster.apply(&volume.to_string());
+            cluster.wait(&format!("pv/{name}"), "jsonpath={.status.phase}=Available");
+        }
+    };
+    add_volumes(["first", "second"]);
+    install(cluster);
+    cluster.kubectl("-n shop exec db-0 -- touch /data/orders").ok();
+    add_volumes(["third", "fourth"]);
+    reinstall(cluster);
+    let status = cluster.stead("status").out;
+    for patch in status.split('`').filter(|text| text.starts_with("kubectl patch pv")) {
+        cluster.sh(patch).ok();
+    }
+    assert!(advice(cluster, "kubectl -n").contains(" pvc data-db-0 data-db-1 "), "{status}");
+    cluster.sh("kubectl -n shop delete pvc --all --wait=false && kubectl -n shop delete pods --all").ok();
+    has_orders_and_no_problem(cluster);
 }
 
 #[test]
@@ -135,7 +179,7 @@ fn a_snapshot_of_the_earlier_claim_asks_until_it_is_deleted() {
     cluster.kubectl("-n shop scale sts db --replicas 2").ok();
     cluster.eventually("kubectl -n shop wait pod/db-1 --for condition=Ready");
     back_up_empty(cluster);
-    cluster.stead("backups sts/db -n shop").says("by-hand");
+    assert_eq!(advice(cluster, "stead restore"), "stead restore pvc/data-db-0 -n shop --backup by-hand");
     is_empty_and_asked(cluster);
     cluster.kubectl("-n shop delete volumesnapshot by-hand").ok();
     cluster.stead("status --check").ok();
@@ -154,7 +198,7 @@ fn the_last_archive_of_the_earlier_claim_stays_until_the_question_is_answered() 
     cluster.stead("status --check").ok();
     cluster.kubectl("delete namespace shop").ok();
     back_up();
-    assert!(back_up().contains(&format!("{full} stays for up to four weeks")));
+    assert!(back_up().contains(&format!("{full} stays for now")));
     install(cluster);
     let said = back_up();
     assert!(said.contains(&format!("{full} stays: claim shop/data-db-")), "{said}");

@@ -71,8 +71,7 @@ pub fn reconcile(view: &View, volume: &Arc<Object>) -> Plan {
 /// The volume may outlast its claim, and must then not pass for the one with the earlier data.
 fn record_start(volume: &Object, claim: &Object, plan: &mut Plan) {
     // The claim gets the start of a volume that it names when it is bound.
-    if directory::is_directory(volume)
-        && matching::is_bound(claim)
+    if matching::is_bound(claim)
         && let Some(changed) = volume_start::with_start_of(volume.value(), &claim.value())
     {
         plan.update(VOLUME, changed);
@@ -136,7 +135,6 @@ fn release(view: &View, volume: &Arc<Object>, plan: &mut Plan) {
     let phase = typed.status.as_ref().and_then(|s| s.phase.as_deref()).unwrap_or_default();
     let policy = typed.spec.as_ref().and_then(|s| s.persistent_volume_reclaim_policy.as_deref()).unwrap_or("Retain");
     if policy == "Retain"
-        && directory::is_directory(volume)
         && let Some(changed) = volume_start::with_lasting_start(volume.value())
     {
         return plan.update(VOLUME, changed);

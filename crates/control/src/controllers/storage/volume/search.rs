@@ -5,6 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use stead_api::{Key, Object};
 use stead_json::{Value, json};
+use stead_kinds::defaulting::put;
 use stead_kinds::persistentvolume::disks;
 
 use crate::facts::matching::{BOUND_BY_CONTROLLER, mismatch, names_claim, reference, requested};
@@ -18,6 +19,9 @@ pub fn reserved(volume: &Object, claim: &Object) -> Value {
     let mut value = volume.value();
     if value["spec"]["claimRef"].is_null() {
         value["metadata"]["annotations"][BOUND_BY_CONTROLLER] = json!("yes");
+    } else if value["spec"]["claimRef"]["uid"].is_null() {
+        // Its owner has chosen this claim, whoever had chosen the last one.
+        put(&mut value["metadata"]["annotations"], BOUND_BY_CONTROLLER, None);
     }
     value["spec"]["claimRef"] = reference(claim);
     super::directory::claim_restored(&mut value);
