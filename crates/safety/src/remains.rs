@@ -286,7 +286,7 @@ fn adoption_commands(volumes: &[Retained]) -> String {
     if named.iter().all(|one| one.is_adoptable) {
         return commands;
     }
-    format!("{commands} (then delete the new claim and its pod, so that the next claim gets the volume)")
+    format!("{commands} (then delete the new claim and its pod; retain its volume first if you need its writes)")
 }
 
 /// The retained volumes of these claims, in the order of their release.

@@ -202,6 +202,9 @@ fn the_last_archive_of_the_earlier_claim_stays_until_the_question_is_answered() 
     install(cluster);
     let said = back_up();
     assert!(said.contains(&format!("{full} stays: claim shop/data-db-")), "{said}");
+    cluster.sh("kubectl -n shop scale sts db --replicas 0 && kubectl -n shop wait pods --all --for delete").ok();
+    assert!(back_up().contains(&format!("{full} stays: claim")));
+    cluster.kubectl("-n shop scale sts db --replicas 2").ok();
 
     follow(cluster, &advice(cluster, "stead restore"));
     has_orders_and_no_problem(cluster);

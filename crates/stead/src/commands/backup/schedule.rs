@@ -18,7 +18,7 @@ use stead_backup_format::schedules;
 use stead_cli::flags::Backup;
 use stead_client::Client;
 use stead_planner::claims::{Claims, SavedClaim};
-use stead_planner::replacements::in_question;
+use stead_planner::replacements::{in_question, is_open_alone};
 use stead_planner::retention::MISSING_CLAIM_HOLD;
 
 use super::hook_failure::HookFailure;
@@ -83,6 +83,7 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
             with_files(&manifest).filter(|volume| covered.insert(volume.clone())).collect();
         let replaced = replaced_claim(&manifest, &only_here, &live);
         let deleted = deleted_claims(&manifest, &only_here, &newest, &live);
+        let is_held = hold.takes(&deleted, manifest.time);
         only_here.retain(|volume| !has_volumes || newest.find(volume).is_some());
         has_volumes |= manifest.has_volumes;
         if age + 1 < keep.get() {
@@ -94,7 +95,7 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
             complain!(
                 "stead: {older} stays: claim {claim} was made anew since, and may lack its data; see `stead status`"
             );
-        } else if hold.takes(&deleted, manifest.time) {
+        } else if is_held {
             complain!("stead: {older} stays for now: it is the last with a deleted claim {}", deleted[0]);
         } else {
             if let Some(claim) = deleted.first() {
@@ -115,8 +116,14 @@ fn replaced_claim<'a>(archive: &'a Manifest, volumes: &[String], live: &Claims) 
     // An archive of an earlier release has no time, and is older than any that has.
     let saved = SavedClaim { time: archive.time.unwrap_or_default(), created: None };
     let open = in_question(live, &|claim| live[claim].lacks(saved));
-    let mut claims = volumes.iter().filter_map(|volume| archive.find(volume)?.claim());
-    claims.find(|claim| open.contains(claim) && live[*claim].lacks(saved))
+    for name in volumes.iter().filter_map(|volume| archive.find(volume)?.claim()) {
+        let Some(claim) = live.get(name).filter(|claim| claim.lacks(saved)) else { continue };
+        // A scale-down, as for a rescue, only puts the question off.
+        if open.contains(name) || claim.is_spare && is_open_alone(claim, || true) {
+            return Some(name);
+        }
+    }
+    None
 }
 
 /// The claims of these volumes of the archive that the cluster no longer has.
