@@ -22,11 +22,19 @@ pub struct StaticVolumes {
     unfinished: Vec<PathBuf>,
     /// The paths that were missing. An empty directory in their place would let pods start without data.
     created: Vec<PathBuf>,
+    /// The names of the volumes that keep their files.
+    pub kept: BTreeSet<String>,
 }
 
 impl StaticVolumes {
     pub fn of(manifest: &Manifest, notify: fn(std::fmt::Arguments)) -> StaticVolumes {
-        StaticVolumes { manifest: manifest.clone(), notify, unfinished: Vec::new(), created: Vec::new() }
+        StaticVolumes {
+            manifest: manifest.clone(),
+            notify,
+            unfinished: Vec::new(),
+            created: Vec::new(),
+            kept: BTreeSet::new(),
+        }
     }
 
     /// Where to unpack a volume, if at all.
@@ -60,6 +68,7 @@ impl StaticVolumes {
                     "stead: {} has files and stays as it is; the archive has its copy in {member}",
                     path.display()
                 ));
+                self.kept.insert(name_of(member).to_owned());
                 return Ok(None);
             }
             (false, true) => stead_io::tree::remove(&place)?,

@@ -17,7 +17,8 @@ pub fn require_plain_directory(volume: &Object) -> Result<()> {
     ensure!(
         stead_control::is_directory(volume) && !is_replicated(volume) && volume.meta.annotation(SHARED_FROM).is_none(),
         "its volume is static, replicated, shared between nodes or a driver's; `stead backup --extract` gives the \
-         files, and a restore creates the claim anew if you delete it with its workload"
+         files, and a restore creates the claim anew if you delete it with its workload. A static volume \
+         gets files only if its directory is empty"
     );
     if let Some(why) = directory::hindrance(volume) {
         bail!("its volume {why}");

@@ -26,6 +26,23 @@ fn reinstall(cluster: &Cluster) {
     install(cluster);
 }
 
+fn add_static_volumes(cluster: &Cluster, names: [&str; 2]) {
+    for name in names {
+        std::fs::create_dir_all(cluster.dir.join(name)).unwrap();
+        let spec = json!({"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"],
+            "storageClassName": "standard", "hostPath": {"path": cluster.dir.join(name)}});
+        let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec});
+        cluster.apply(&volume.to_string());
+        cluster.wait(&format!("pv/{name}"), "jsonpath={.status.phase}=Available");
+    }
+}
+
+fn rotate(cluster: &Cluster) -> String {
+    // Archives are named after their second.
+    cluster.eventually("! ls kept/stead-$(date -u +%Y%m%dT%H%M%SZ).tar.gz");
+    cluster.stead("backup --volumes --to ./kept --keep 1 2>&1").ok()
+}
+
 fn follow(cluster: &Cluster, command: &str) {
     cluster.sh(&format!("{command} --yes --data-dir data")).ok();
 }
@@ -130,21 +147,10 @@ fn a_volume_that_its_owner_reserves_by_name_answers_by_its_data() {
 #[test]
 fn the_advice_for_a_static_volume_brings_it_back() {
     let cluster = &sets::cluster("static-retained", 1);
-    let add_volumes = |names: [&str; 2]| {
-        for name in names {
-            std::fs::create_dir(cluster.dir.join(name)).unwrap();
-            let spec = json!({"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"],
-                "storageClassName": "standard", "hostPath": {"path": cluster.dir.join(name)}});
-            let volume =
-                json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec});
-            cluster.apply(&volume.to_string());
-            cluster.wait(&format!("pv/{name}"), "jsonpath={.status.phase}=Available");
-        }
-    };
-    add_volumes(["first", "second"]);
+    add_static_volumes(cluster, ["first", "second"]);
     install(cluster);
     cluster.kubectl("-n shop exec db-0 -- touch /data/orders").ok();
-    add_volumes(["third", "fourth"]);
+    add_static_volumes(cluster, ["third", "fourth"]);
     reinstall(cluster);
     let status = cluster.stead("status").out;
     for patch in status.split('`').filter(|text| text.starts_with("kubectl patch pv")) {
@@ -188,11 +194,7 @@ fn a_snapshot_of_the_earlier_claim_asks_until_it_is_deleted() {
 #[test]
 fn the_last_archive_of_the_earlier_claim_stays_until_the_question_is_answered() {
     let cluster = &unprotected("beside-archive");
-    // Archives are named after their second.
-    let back_up = || {
-        cluster.eventually("! ls kept/stead-$(date -u +%Y%m%dT%H%M%SZ).tar.gz");
-        cluster.stead("backup --volumes --to ./kept --keep 1 2>&1").ok()
-    };
+    let back_up = || rotate(cluster);
     back_up();
     let full = cluster.sh("ls kept").ok().trim().to_owned();
     cluster.stead("status --check").ok();
@@ -232,4 +234,34 @@ fn a_repository_that_only_a_command_has_named_shows_the_reinstallation() {
     reinstall(cluster);
     cluster.sh(&advice(cluster, "kubectl")).ok();
     cluster.stead("status --check").ok();
+}
+
+#[test]
+fn the_files_that_a_static_volume_keeps_do_not_pass_for_those_of_the_backup() {
+    let cluster = &sets::cluster("static-kept", 1);
+    add_static_volumes(cluster, ["first", "second"]);
+    install(cluster);
+    cluster.kubectl("-n shop exec db-0 -- touch /data/orders").ok();
+    rotate(cluster);
+    let full = cluster.sh("ls kept").ok().trim().to_owned();
+    let restore = |accident: &str| {
+        cluster.sh(&format!("kubectl delete namespace shop && {accident}")).ok();
+        let said = cluster.stead(&format!("restore sts/db -n shop --backup {full} --yes 2>&1")).ok();
+        cluster.wait("sts/db -n shop", "condition=RolloutComplete");
+        said
+    };
+    assert!(!restore("true").contains("may not come from"));
+    has_orders_and_no_problem(cluster);
+
+    cluster.sh("kubectl delete namespace shop && kubectl delete pv --all && rm -r first second").ok();
+    add_static_volumes(cluster, ["first", "second"]);
+    install(cluster);
+    for accident in ["kubectl delete pv --all", "true"] {
+        let said = restore(accident);
+        assert!(said.contains("may not come from") && said.contains("EXCEPT for volume first"), "{said}");
+        assert!(rotate(cluster).contains(&format!("{full} stays")));
+        advice(cluster, "kubectl -n");
+    }
+    assert!(!restore("rm first/* second/*").contains("EXCEPT"));
+    has_orders_and_no_problem(cluster);
 }

@@ -14,7 +14,7 @@ use anyhow::{Context, Result};
 use jiff::Timestamp;
 use stead_backup_format::archive::manifest_of;
 use stead_backup_format::manifest::Manifest;
-use stead_backup_format::schedules;
+use stead_backup_format::{archived_claims, schedules};
 use stead_cli::flags::Backup;
 use stead_client::Client;
 use stead_planner::claims::{Claims, SavedClaim};
@@ -75,14 +75,18 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
     let mut covered: BTreeSet<String> = with_files(&newest).collect();
     let mut has_volumes = newest.has_volumes;
     let live = live_claims(Client::new(&asked.cluster.data_dir), "").context("no older archive was removed")?;
+    let noted = archived_claims::read(&asked.cluster.data_dir);
     let mut hold = Hold { room: keep.get(), claims: BTreeSet::new() };
     // The clock may have been set back, so the new archive need not have the last name.
     for (age, older) in names(directory, END)?.into_iter().filter(|other| *other != name).rev().enumerate() {
         let manifest = manifest_of(&directory.join(&older)).unwrap_or_default();
         let mut only_here: Vec<String> =
             with_files(&manifest).filter(|volume| covered.insert(volume.clone())).collect();
-        let replaced = replaced_claim(&manifest, &only_here, &live);
-        let deleted = deleted_claims(&manifest, &only_here, &newest, &live);
+        // A static volume keeps its name for the next claim, so later archives only seem to cover it.
+        let is_noted = unlisted::is_noted(&noted, &directory.join(&older));
+        let last_here = if is_noted { with_files(&manifest).collect() } else { only_here.clone() };
+        let replaced = replaced_claim(&manifest, &last_here, &live);
+        let deleted = deleted_claims(&manifest, &last_here, &newest, &live);
         let is_held = hold.takes(&deleted, manifest.time);
         only_here.retain(|volume| !has_volumes || newest.find(volume).is_some());
         has_volumes |= manifest.has_volumes;

@@ -76,7 +76,9 @@ pub fn run(asked: &Restore, target: Target) -> Result<()> {
     }
     notes::spread(client, asked.credentials.as_deref())?;
     let place = profile::place(client.data_dir);
-    let left_out = Vec::from_iter(work.claims_left_out()).join(", ");
+    let mut left_out = Vec::from_iter(work.claims_left_out());
+    left_out.extend(directories.kept.iter().map(|volume| format!("volume {volume} (it keeps the files that it had)")));
+    let left_out = left_out.join(", ");
     let exception = if left_out.is_empty() { String::new() } else { format!(", EXCEPT for {left_out}") };
     let obstacle = work.obstacle_to_pods(client)?;
     let of_pods = if obstacle.is_none() {

@@ -43,6 +43,8 @@ pub struct Directories<'a> {
     unpacked: BTreeMap<String, Directory>,
     /// With the nodes that have fetched directories from a repository.
     sessions: BTreeMap<String, RefCell<Session>>,
+    /// The static volumes that have files, and so get none from the backup.
+    pub kept: BTreeSet<String>,
 }
 
 pub struct Directory {
@@ -70,7 +72,15 @@ impl<'a> Directories<'a> {
             nodes.extend(is_ready(&node).then_some(name));
         }
         nodes.sort();
-        Ok(Directories { client, namespace, workspace, nodes, unpacked: BTreeMap::new(), sessions: BTreeMap::new() })
+        Ok(Directories {
+            kept: BTreeSet::new(),
+            client,
+            namespace,
+            workspace,
+            nodes,
+            unpacked: BTreeMap::new(),
+            sessions: BTreeMap::new(),
+        })
     }
 
     /// Where to unpack a directory: on its old node, or else on the first.
@@ -122,6 +132,7 @@ impl<'a> Directories<'a> {
             members.push(Member { name: volume.member.unwrap_or_default(), path });
         }
         archive.read(members)?;
+        self.kept.append(&mut statics.kept);
         statics.finish()
     }
 

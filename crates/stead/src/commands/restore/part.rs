@@ -88,6 +88,7 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
                 None if namespace == original => statics.place(member),
                 _ => directories.place(member).map(Some),
             })?;
+            directories.kept.append(&mut statics.kept);
             (renamed(&archive.contents), Some(statics))
         }
     };
