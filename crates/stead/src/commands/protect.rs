@@ -1,6 +1,6 @@
 //! `stead protect`: gives an application or the cluster a schedule of backups, and a StatefulSet a weekly drill.
 
-mod coverage;
+pub mod coverage;
 
 use std::path::Path;
 

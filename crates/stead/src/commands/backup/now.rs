@@ -34,6 +34,9 @@ pub fn run(asked: &Backup, target: Target) -> Result<()> {
     let protection = Protection { target, repository: repository.as_deref() };
     protect::check_targets(client, &protection)?;
     require_replicas(client, &protection.target)?;
+    if repository.is_some() {
+        protect::coverage::check(client, &protection.target)?;
+    }
     let backup = client.create(&protection.collection(), &protection.backup())?;
     let key =
         Key::new(SET_BACKUP, &protection.target.namespace, backup["metadata"]["name"].as_str().unwrap_or_default());
