@@ -67,7 +67,6 @@ struct Retained {
 }
 
 impl Retained {
-    /// The volume of an unfinished adoption counts as the latest.
     fn of(object: &Object) -> Option<Retained> {
         let value = object.value();
         let name = &object.key.name;
@@ -78,7 +77,7 @@ impl Retained {
             format!(r#"`kubectl patch pv {name} -p '{{"spec":{{"claimRef":{{"uid":null}}}}}}'`"#)
         };
         Some(Retained {
-            since: volume::adopting_claim(&value).map(|_| Timestamp::MAX).or(volume::retained_since(&value))?,
+            since: volume::last_use_of_retained(&value)?,
             created: object.meta.created(),
             command,
             is_adoptable,
@@ -86,6 +85,10 @@ impl Retained {
             made_at: volume::made_for_claim_at(&value),
             start: volume_start::of(&value),
         })
+    }
+
+    fn has_started_before(&self, time: Timestamp) -> bool {
+        self.start.empty_at().is_some_and(|start| start < time)
     }
 
     /// The time of its release has whole seconds.
@@ -122,7 +125,8 @@ impl Search<'_> {
 
     fn last_volume(&self, claim: &str, end: Timestamp) -> Option<&Retained> {
         let mut with_data = self.volumes.iter().filter(|one| one.claim == claim && one.start != Start::Emptied);
-        with_data.rfind(|one| one.since <= end && one.made_at < Some(end))
+        // An adoption may have used old data again since.
+        with_data.rfind(|one| one.since <= end && one.made_at < Some(end) || one.has_started_before(end))
     }
 
     /// A claim without an end has its latest data.
@@ -200,6 +204,17 @@ impl Remains {
             emptied.extend(last.filter(|one| one.start == Start::Emptied).cloned());
         }
         Remains { last, earlier, emptied }
+    }
+
+    /// Leaves out what is no older than the data that the claims have got back, and so leads in a circle.
+    pub fn without_data_since(mut self, empty_at: Timestamp) -> Remains {
+        if self.earlier.is_empty() {
+            let count = self.last.retained.len();
+            self.last.retained.retain(|one| one.start == Start::Settled || one.has_started_before(empty_at));
+            self.last.is_all_retained &= self.last.retained.len() == count;
+            self.last.last_backup = self.last.last_backup.filter(|saved| saved.time < empty_at);
+        }
+        self
     }
 
     /// Whether neither a retained volume nor a backup has later data than this snapshot from before the accident.

@@ -104,7 +104,9 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
             by_application.entry(claims[name].whole()).or_default().push(name);
         }
         for (application, names) in by_application {
-            let remains = Remains::of(objects, &backup_times, &sightings.histories, &by_pod(&claims, &names));
+            let empty_at = names.iter().map(|name| inherited_start(&claims[*name]).unwrap_or(Timestamp::MAX)).max();
+            let remains = Remains::of(objects, &backup_times, &sightings.histories, &by_pod(&claims, &names))
+                .without_data_since(empty_at.unwrap_or(Timestamp::MAX));
             let mut snapshots = Vec::new();
             for &name in names.iter().take(CLAIMS_NAMED_MAX) {
                 snapshots.extend(earlier_snapshots::latest(objects, name, &claims[name]));
@@ -121,6 +123,11 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
         }
     }
     all
+}
+
+/// When the data that a claim has got from an earlier one had started empty.
+fn inherited_start(claim: &Claim) -> Option<Timestamp> {
+    claim.start().empty_at().filter(|time| Some(*time) != claim.created)
 }
 
 /// An orphan has no time, so the binder of claims looks for those when it gives a claim an empty volume.

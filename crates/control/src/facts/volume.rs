@@ -100,13 +100,17 @@ pub fn retained_since(volume: &Value) -> Option<Timestamp> {
     is_retained.then(|| time.unwrap_or_default())
 }
 
+/// Like [`retained_since`]. A volume that is reserved for the next claim, and not bound yet, counts as the latest.
+pub fn last_use_of_retained(volume: &Value) -> Option<Timestamp> {
+    let is_reserved_by_owner = volume["spec"]["claimRef"]["uid"].is_null() && Start::noted_on(volume).is_some();
+    if is_reserved_by_owner || adopting_claim(volume).is_some() { Some(Timestamp::MAX) } else { retained_since(volume) }
+}
+
 /// The claim that a retained volume has lost, as `NAMESPACE/NAME`, and the first time at which it surely had its data.
 pub fn trace_of(volume: &Value) -> Option<(String, Timestamp)> {
     let reference = &volume["spec"]["claimRef"];
     let start = Start::noted_on(volume);
-    // A volume that is reserved for the next claim has not given its data back yet.
-    let is_reserved = adopting_claim(volume).is_some() || reference["uid"].is_null() && start.is_some();
-    let released = if is_reserved { Timestamp::MAX } else { retained_since(volume)? };
+    let released = last_use_of_retained(volume)?;
     let claim = format!("{}/{}", reference["namespace"].as_str()?, reference["name"].as_str()?);
     // A static volume may be much older than its first claim.
     Some((claim, provisioned_at(volume).or(start.and_then(Start::empty_at)).or(just_before(released))?))

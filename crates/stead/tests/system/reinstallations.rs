@@ -123,6 +123,8 @@ fn the_question_returns_when_a_single_claim_is_overwritten() {
     cluster.stead("restore local:$PWD/repository -n shop --claim data-db-0 --overwrite").ok();
     cluster.kubectl("-n shop scale sts db --replicas 2").ok();
     is_empty_and_asked(cluster);
+    let status = cluster.stead("status").out;
+    assert!(!status.contains("`stead volume adopt") && !status.contains("--before"), "all of that is empty: {status}");
 }
 
 #[test]
@@ -150,13 +152,15 @@ fn the_advice_for_a_static_volume_brings_it_back() {
     add_static_volumes(cluster, ["first", "second"]);
     install(cluster);
     cluster.kubectl("-n shop exec db-0 -- touch /data/orders").ok();
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    assert!(cluster.stead("backup sts/db -n shop --to disk").fails().contains("Stead has not provisioned claim"));
     add_static_volumes(cluster, ["third", "fourth"]);
     reinstall(cluster);
     let status = cluster.stead("status").out;
     for patch in status.split('`').filter(|text| text.starts_with("kubectl patch pv")) {
         cluster.sh(patch).ok();
     }
-    assert!(advice(cluster, "kubectl -n").contains(" pvc data-db-0 data-db-1 "), "{status}");
+    assert!(status.contains(&advice(cluster, "kubectl patch")), "{status}");
     cluster.sh("kubectl -n shop delete pvc --all --wait=false && kubectl -n shop delete pods --all").ok();
     has_orders_and_no_problem(cluster);
 }
