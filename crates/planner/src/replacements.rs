@@ -99,9 +99,13 @@ pub fn restore_of(volume: &CopiedClaim, to: Timestamp, at: Timestamp) -> Restore
 
 /// The claims whose question is open. `has_earlier_backup` says whether one [lacks](Claim::lacks) what a backup has.
 pub fn in_question<'a>(claims: &'a Claims, has_earlier_backup: &dyn Fn(&str) -> bool) -> BTreeSet<&'a str> {
+    let first_members = first_members(claims);
     let mut open = BTreeSet::new();
     for (name, claim) in claims {
-        if !claim.is_spare && is_open_alone(claim, || has_earlier_backup(name)) {
+        // A set that is scaled to 0 has its data nowhere else.
+        let is_needed =
+            !claim.is_spare || claim.is_left_by_scale_down(name) && !first_members.contains_key(&claim.application);
+        if is_needed && is_open_alone(claim, || has_earlier_backup(name)) {
             open.insert(name.as_str());
         }
     }
@@ -109,7 +113,6 @@ pub fn in_question<'a>(claims: &'a Claims, has_earlier_backup: &dyn Fn(&str) -> 
         return open;
     }
     // Such a set is meant to lose members and to get them back, but not its first one, as with a scale-down to 0.
-    let first_members = first_members(claims);
     let open_members = BTreeSet::from_iter(open.iter().map(|name| claims[*name].group.as_str()));
     let has_joined = |name: &str, claim: &Claim| {
         let first = first_members.get(&claim.application).filter(|_| is_of_member(name, claim));
@@ -205,6 +208,9 @@ mod tests {
         let doubted = History::default().with(Restore { start: Start::Emptied, ..Restore::new(at(1), at(6)) });
         assert!(is_open(Claim { history: doubted, ..after(&[]) }), "that backup is of an earlier empty claim");
         assert!(!is_open(Claim { is_spare: true, ..emptied.clone() }));
+        let mut scaled_to_zero = members();
+        scaled_to_zero.values_mut().for_each(|claim| claim.is_spare = true);
+        assert_eq!(open(&scaled_to_zero, "data-10"), ["data-10"]);
         assert!(!is_open(Claim { beginning: Beginning::Intended, ..emptied }));
     }
 

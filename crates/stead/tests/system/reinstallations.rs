@@ -75,6 +75,15 @@ fn a_retained_volume_keeps_the_empty_claim_from_counting_as_safe() {
     back_up_empty(cluster);
     is_empty_and_asked(cluster);
 
+    cluster.sh("kubectl -n shop scale sts db --replicas 0 && kubectl -n shop wait pods --all --for delete").ok();
+    cluster.stead("backup ns/shop --to disk").ok();
+    assert_eq!(advice(cluster, "stead volume adopt"), format!("stead volume adopt {full}"));
+    cluster.stead("status").says("shop/data-db-0 survives a restart; ");
+    refused(cluster, "restore sts/db -n shop --yes");
+    cluster.kubectl("-n shop scale sts db --replicas 2").ok();
+    cluster.eventually("kubectl -n shop wait pod/db-1 --for condition=Ready");
+    cluster.stead("backup sts/db -n shop --to disk").ok();
+
     // The question outlasts a restore of the empty claim.
     cluster.kubectl("-n shop delete sts/db pvc/data-db-0 pvc/data-db-1").ok();
     agree(cluster, "restore sts/db -n shop --yes");
