@@ -205,7 +205,7 @@ fn a_snapshot_of_the_earlier_claim_asks_until_it_is_deleted() {
 }
 
 #[test]
-fn the_last_archive_of_the_earlier_claim_stays_until_the_question_is_answered() {
+fn the_last_archive_of_the_earlier_claim_stays() {
     let cluster = &unprotected("beside-archive");
     let back_up = || rotate(cluster);
     back_up();
@@ -223,8 +223,8 @@ fn the_last_archive_of_the_earlier_claim_stays_until_the_question_is_answered() 
 
     follow(cluster, &advice(cluster, "stead restore"));
     has_orders_and_no_problem(cluster);
-    back_up();
-    cluster.sh(&format!("test ! -e kept/{full}")).ok();
+    assert!(back_up().contains(&format!("{full} stays for now")));
+    assert_eq!(cluster.sh("ls kept").ok().lines().count(), 2);
 }
 
 #[test]

@@ -86,7 +86,7 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
         let is_noted = unlisted::is_noted(&noted, &directory.join(&older));
         let last_here = if is_noted { with_files(&manifest).collect() } else { only_here.clone() };
         let replaced = replaced_claim(&manifest, &last_here, &live);
-        let deleted = deleted_claims(&manifest, &last_here, &newest, &live);
+        let deleted = deleted_claims(&manifest, &last_here, &live);
         let is_held = hold.takes(&deleted, manifest.time);
         only_here.retain(|volume| !has_volumes || newest.find(volume).is_some());
         has_volumes |= manifest.has_volumes;
@@ -130,10 +130,10 @@ fn replaced_claim<'a>(archive: &'a Manifest, volumes: &[String], live: &Claims) 
     None
 }
 
-/// The claims of these volumes of the archive that the cluster no longer has.
-fn deleted_claims<'a>(archive: &'a Manifest, volumes: &[String], newest: &Manifest, live: &Claims) -> Vec<&'a str> {
-    let gone = volumes.iter().filter(|volume| newest.find(volume).is_none());
-    gone.filter_map(|volume| archive.find(volume)?.claim()).filter(|claim| !live.contains_key(*claim)).collect()
+/// The claims of these volumes of the archive that were deleted since, whether or not others have their names now.
+fn deleted_claims<'a>(archive: &'a Manifest, volumes: &[String], live: &Claims) -> Vec<&'a str> {
+    let is_deleted = |name: &&str| live.get(*name).is_none_or(|claim| archive.time < claim.created);
+    volumes.iter().filter_map(|volume| archive.find(volume)?.claim()).filter(is_deleted).collect()
 }
 
 /// Chooses among the last archives of deleted claims, which it has to see from the newest to the oldest.
