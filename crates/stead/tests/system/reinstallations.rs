@@ -197,6 +197,9 @@ fn a_snapshot_of_the_earlier_claim_asks_until_it_is_deleted() {
     cluster.sh("kubectl -n shop scale sts db --replicas 0 && kubectl -n shop delete pvc data-db-0").ok();
     cluster.kubectl("-n shop scale sts db --replicas 2").ok();
     cluster.eventually("kubectl -n shop wait pod/db-1 --for condition=Ready");
+    cluster.apply(&snapshot.to_string().replace("by-hand", "of-empty"));
+    cluster.wait("volumesnapshot/of-empty -n shop", "jsonpath={.status.readyToUse}=true");
+    assert!(refused(cluster, "restore pvc/data-db-0 -n shop --yes").contains("may be EMPTY in snapshot of-empty"));
     back_up_empty(cluster);
     assert_eq!(advice(cluster, "stead restore"), "stead restore pvc/data-db-0 -n shop --backup by-hand");
     is_empty_and_asked(cluster);

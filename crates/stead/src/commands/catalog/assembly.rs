@@ -23,7 +23,7 @@ use stead_planner::claims::{Claims, join_application, key_of};
 use stead_planner::history::RESTORED;
 use stead_planner::plan::{Doubt, PassedOver, Plan, Source, claims_of, plan};
 use stead_planner::point::{Form, MIXED, Point};
-use stead_planner::replacements::outdated_answer;
+use stead_planner::replacements::{is_open_alone, outdated_answer};
 use stead_planner::selection::{Objects, controller, uses_claim};
 use stead_planner::start::Start;
 use stead_planner::target::Target;
@@ -196,11 +196,21 @@ impl Catalog {
                 && saved.has_unready_pod(claim)
             {
                 claims.insert(claim, "its pod was not ready");
-            } else if plan.replacements.contains(claim) || was_emptied {
+            } else if plan.replacements.contains(claim) || was_emptied || self.is_snapshot_of_empty(claim, source.point)
+            {
                 claims.insert(claim, "has only what it got since");
             }
         }
         claims
+    }
+
+    /// The planner does not know how the data in a snapshot had started.
+    fn is_snapshot_of_empty(&self, claim: &str, point: &Point) -> bool {
+        let is_answered = self.live.get(claim).is_some_and(|live| !is_open_alone(live, || false));
+        let empty_at = self.entry_of(point).start_of(claim).empty_at();
+        point.form == Form::Snapshot
+            && !is_answered
+            && self.traces.first(claim).is_some_and(|first| Some(first) < empty_at)
     }
 
     /// Restored objects take a backup again that was under way when they were saved.

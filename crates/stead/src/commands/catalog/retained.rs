@@ -45,6 +45,7 @@ pub fn remarks(volumes: &[Retained], claim: &str, history: &History) -> Vec<Stri
 pub fn by_claim<'a>(volumes: impl Iterator<Item = &'a Value>, is_in_reach: impl Fn(&Value) -> bool) -> ByClaim {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let mut volumes = Vec::from_iter(volumes.filter(|volume| volume["status"]["phase"] == "Released"));
+    volumes.retain(|volume| volume["spec"]["persistentVolumeReclaimPolicy"] != "Delete");
     volumes.sort_by_key(|volume| text(&volume["metadata"]["creationTimestamp"]));
     let mut all = ByClaim::new();
     for volume in volumes {
