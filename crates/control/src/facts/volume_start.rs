@@ -24,9 +24,11 @@ pub fn with_start_of(mut volume: Value, claim: &Value) -> Option<Value> {
     // A set also marks a claim that then gets an adopted volume, whose data it knows nothing of.
     let marks = if is_made_for_claim { &claim["metadata"]["annotations"] } else { &before };
     let mark = marks.get(EMPTIED).filter(|_| own.is_emptied()).cloned();
+    // The volume is younger than its claim, and must not pass for later data than that claim's backups.
+    let outlasts_claim = volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain";
     let is_evident = match own.start() {
         Start::Settled => !is_made_for_claim,
-        Start::EmptyAt(time) => is_made_for_claim && own.created == Some(time),
+        Start::EmptyAt(time) => is_made_for_claim && own.created == Some(time) && !outlasts_claim,
         Start::Emptied => mark.is_some(),
     };
     let annotations = &mut volume["metadata"]["annotations"];

@@ -116,6 +116,11 @@ fn the_question_returns_with_the_empty_data() {
     let undo = advice(cluster, "stead restore");
     assert!(!cluster.sh(&format!("{undo} --yes --data-dir data 2>&1")).ok().contains("may be EMPTY"));
     has_orders_and_no_problem(cluster);
+
+    // The latest undo has the empty data, as this volume has.
+    adopt(&empty);
+    is_empty_and_asked(cluster);
+    assert_eq!(advice(cluster, "stead restore"), undo);
 }
 
 #[test]

@@ -17,6 +17,8 @@ use super::{directory, identity, users};
 use crate::facts::matching::{claim_uid, names_claim};
 use crate::facts::names::VOLUME;
 use crate::facts::volume::{adopting_claim, volume_name};
+use crate::facts::volume_start;
+use crate::plan::lookup::claim_of_volume;
 use crate::plan::{Controller, Plan, Settles, View, Watch};
 
 pub const CONTROLLER: Controller = Controller {
@@ -104,7 +106,9 @@ impl<'a> Work<'a> {
             let mut value = volume.value();
             if value["spec"]["persistentVolumeReclaimPolicy"] != "Retain" {
                 value["spec"]["persistentVolumeReclaimPolicy"] = json!("Retain");
-                plan.update(VOLUME, value);
+                let claim = claim_of_volume(view, volume).map(|claim| claim.value());
+                let with_start = claim.and_then(|claim| volume_start::with_start_of(value.clone(), &claim));
+                plan.update(VOLUME, with_start.unwrap_or(value));
             }
         }
         for object in self.occupants.into_iter().chain(unusable).chain(pods.into_values()) {

@@ -43,8 +43,8 @@ fn one_plan_changes_all_claims_of_a_pod_and_keeps_their_volumes() {
     expect![[r#"
         update PersistentVolume old-data {"spec":{"claimRef":{"uid":null}}}
         update PersistentVolume old-wal {"spec":{"claimRef":{"uid":null}}}
-        update PersistentVolume new-data {"spec":{"persistentVolumeReclaimPolicy":"Retain"}}
-        update PersistentVolume new-wal {"spec":{"persistentVolumeReclaimPolicy":"Retain"}}
+        update PersistentVolume new-data {"metadata":{"annotations":{"stead.local/data-start":"1970-01-01T00:00:00Z"}},"spec":{"persistentVolumeReclaimPolicy":"Retain"}}
+        update PersistentVolume new-wal {"metadata":{"annotations":{"stead.local/data-start":"1970-01-01T00:00:00Z"}},"spec":{"persistentVolumeReclaimPolicy":"Retain"}}
         delete persistentvolumeclaims/default/data
         delete persistentvolumeclaims/default/wal
         delete pods/default/db-0
