@@ -76,7 +76,7 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
     let mut has_volumes = newest.has_volumes;
     let live = live_claims(Client::new(&asked.cluster.data_dir), "").context("no older archive was removed")?;
     let noted = archived_claims::read(&asked.cluster.data_dir);
-    let mut hold = Hold { room: keep.get(), claims: BTreeSet::new() };
+    let mut hold = Hold { room: keep.get(), live: &live, claims: BTreeSet::new() };
     // The clock may have been set back, so the new archive need not have the last name.
     for (age, older) in names(directory, END)?.into_iter().filter(|other| *other != name).rev().enumerate() {
         let manifest = manifest_of(&directory.join(&older)).unwrap_or_default();
@@ -137,12 +137,14 @@ fn deleted_claims<'a>(archive: &'a Manifest, volumes: &[String], live: &Claims) 
 }
 
 /// Chooses among the last archives of deleted claims, which it has to see from the newest to the oldest.
-struct Hold {
+struct Hold<'a> {
     room: usize,
+    live: &'a Claims,
+    /// The names in the held archives that no claim has today, so that nobody can be asked which data is right.
     claims: BTreeSet<String>,
 }
 
-impl Hold {
+impl Hold<'_> {
     fn takes(&mut self, deleted: &[&str], time: Option<Timestamp>) -> bool {
         // The later claim with that name may have been empty, so its archive must not push this one out.
         if !deleted.iter().any(|claim| self.claims.contains(*claim)) {
@@ -152,7 +154,8 @@ impl Hold {
             }
             self.room -= 1;
         }
-        self.claims.extend(deleted.iter().map(|claim| (*claim).to_owned()));
+        let unused = deleted.iter().filter(|claim| !self.live.contains_key(**claim));
+        self.claims.extend(unused.map(|claim| (*claim).to_owned()));
         true
     }
 }
@@ -189,7 +192,9 @@ mod tests {
     fn no_archive_of_a_deleted_claim_pushes_out_one_of_its_predecessor() {
         let recent = Some(Timestamp::now());
         let old = Some(Timestamp::UNIX_EPOCH);
-        let mut hold = Hold { room: 1, claims: BTreeSet::new() };
+        let live = &Claims::from([("again".into(), Default::default())]);
+        let mut hold = Hold { room: 2, live, claims: BTreeSet::new() };
+        assert!(hold.takes(&["again"], recent) && !hold.takes(&["again"], old));
         assert!(!hold.takes(&[], recent) && !hold.takes(&["old"], old));
         assert!(hold.takes(&["db-0", "db-1"], recent));
         assert!(!hold.takes(&["other"], recent));
