@@ -45,7 +45,9 @@ struct Generation {
     end: Timestamp,
     /// Later backups may be from between the deletion and the new claim, and have neither.
     last_backup: Option<SavedClaim>,
-    /// Where that is, if a restore has to be told.
+    /// The time to go back to. It is later if a scale-down had removed some of the pods.
+    latest_backup: Option<Timestamp>,
+    /// Where that backup is, if a restore has to be told.
     place: Option<String>,
     /// The last one of each claim, without those that the adoption of another brings along.
     retained: Vec<Retained>,
@@ -85,6 +87,10 @@ impl Retained {
             made_at: volume::made_for_claim_at(&value),
             start: volume_start::of(&value),
         })
+    }
+
+    fn has_data_from_before(&self, time: Timestamp) -> bool {
+        self.start == Start::Settled || self.has_started_before(time)
     }
 
     fn has_started_before(&self, time: Timestamp) -> bool {
@@ -134,16 +140,19 @@ impl Search<'_> {
         let mut generation = Generation {
             end: Timestamp::MAX,
             last_backup: None,
+            latest_backup: None,
             place: None,
             retained: Vec::new(),
             is_all_retained: true,
         };
+        let mut backups_of_pods = Vec::new();
         for pod in self.pods {
             let mut of_pod: Vec<Retained> = Vec::new();
+            let mut backups = Vec::new();
             for &claim in pod {
                 let end = ends.get(claim).copied().unwrap_or(Timestamp::MAX);
                 generation.end = generation.end.min(end).min(self.created(claim));
-                generation.last_backup = generation.last_backup.into_iter().chain(self.last_backup(claim, end)).min();
+                backups.extend(self.last_backup(claim, end));
                 match self.last_volume(claim, end) {
                     Some(own) if of_pod.iter().any(|one| volume::is_one_accident(one.since, own.since)) => {}
                     Some(own) => of_pod.push(own.clone()),
@@ -151,8 +160,12 @@ impl Search<'_> {
                 }
             }
             generation.retained.extend(of_pod);
+            backups_of_pods.extend(backups.into_iter().min());
         }
-        generation.place = generation.last_backup.and_then(|saved| self.backups.places.get(&saved.time).cloned());
+        generation.last_backup = backups_of_pods.iter().min().copied();
+        let before_end = backups_of_pods.iter().filter(|saved| saved.time < generation.end).max();
+        generation.latest_backup = before_end.or(generation.last_backup.as_ref()).map(|saved| saved.time);
+        generation.place = generation.latest_backup.and_then(|time| self.backups.places.get(&time).cloned());
         generation
     }
 
@@ -210,16 +223,20 @@ impl Remains {
     pub fn without_data_since(mut self, empty_at: Timestamp) -> Remains {
         if self.earlier.is_empty() {
             let count = self.last.retained.len();
-            self.last.retained.retain(|one| one.start == Start::Settled || one.has_started_before(empty_at));
+            self.last.retained.retain(|one| one.has_data_from_before(empty_at));
             self.last.is_all_retained &= self.last.retained.len() == count;
             self.last.last_backup = self.last.last_backup.filter(|saved| saved.time < empty_at);
+            self.last.latest_backup = self.last.latest_backup.filter(|time| *time < empty_at);
         }
         self
     }
 
-    /// Whether neither a retained volume nor a backup has later data than this snapshot from before the accident.
-    pub fn are_older_than(&self, time: Timestamp) -> bool {
-        !self.last.are_volumes_best() && self.last.last_backup.is_none_or(|saved| saved.time < time)
+    /// Whether the retained volumes or a backup have a later state of the data from before `empty_at` than a snapshot.
+    pub fn supersede(&self, snapshot: Timestamp, empty_at: Timestamp) -> bool {
+        let is_later =
+            |one: &Retained| one.has_data_from_before(empty_at) && snapshot.as_second() <= one.since.as_second();
+        let has_later_volumes = self.last.are_volumes_best() && self.last.retained.iter().all(is_later);
+        has_later_volumes || self.last.latest_backup.is_some_and(|time| snapshot <= time && time < empty_at)
     }
 
     pub fn way_back(&self, application: &Target, has_other_replicas: bool) -> String {
@@ -274,7 +291,7 @@ impl Generation {
             return self.adoptions();
         }
         let application = application.arguments();
-        let mut way_back = if let Some(SavedClaim { time, .. }) = self.last_backup {
+        let mut way_back = if let Some(time) = self.latest_backup {
             let next_second = Timestamp::from_second(time.as_second() + 1).unwrap_or(time);
             // The next claim may have a backup within that second.
             let end = if time < self.end { next_second.min(self.end) } else { next_second };

@@ -10,7 +10,7 @@ use stead_kinds::statefulset::EMPTIED;
 use stead_planner::application;
 use stead_planner::claims::{Claim, Claims, KINDS, claims_in, key_of, name_of};
 use stead_planner::history::RESTORED;
-use stead_planner::point::{Form, Point};
+use stead_planner::point::Point;
 use stead_planner::replacements::{in_question, is_open_alone, may_be_empty_at};
 use stead_planner::start::DATA_START;
 use stead_planner::target::Target;
@@ -50,9 +50,10 @@ impl Question {
     /// How to get the old data, and how to go on without it.
     pub fn next(&self) -> String {
         let mut way_back = self.remains.way_back(&self.application, self.has_other_replicas);
-        if !self.snapshots.is_empty() {
+        if let Some(time) = self.snapshots.iter().map(|point| point.time).min() {
             let commands = earlier_snapshots::commands(&self.snapshots, &self.application).join(" and ");
-            way_back = format!("the earlier data is in a snapshot: run {commands}. Apart from that, {way_back}");
+            way_back =
+                format!("the earlier data is in a snapshot of {time:.0}: run {commands}. Apart from that, {way_back}");
         }
         let accept = self.command_to_accept();
         // The other replicas may have writes that no backup has.
@@ -105,13 +106,14 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
         }
         for (application, names) in by_application {
             let empty_at = names.iter().map(|name| inherited_start(&claims[*name]).unwrap_or(Timestamp::MAX)).max();
+            let empty_at = empty_at.unwrap_or(Timestamp::MAX);
             let remains = Remains::of(objects, &backup_times, &sightings.histories, &by_pod(&claims, &names))
-                .without_data_since(empty_at.unwrap_or(Timestamp::MAX));
+                .without_data_since(empty_at);
             let mut snapshots = Vec::new();
             for &name in names.iter().take(CLAIMS_NAMED_MAX) {
                 snapshots.extend(earlier_snapshots::latest(objects, name, &claims[name]));
             }
-            snapshots.retain(|point| point.form == Form::Undo || remains.are_older_than(point.time));
+            snapshots.retain(|point| !remains.supersede(point.time, empty_at));
             all.push(Question {
                 application: application.clone(),
                 claims: names.iter().map(|name| key_of(name).name.to_string()).collect(),

@@ -308,3 +308,8 @@ fn a_claim_lacks_the_data_that_it_had_but_not_the_nothing_from_before_it_existed
         assert_eq!(advice(world, &Sightings::default()).len(), usize::from(is_asked));
     }
 }
+
+#[test]
+fn a_member_that_a_scale_down_had_removed_does_not_lead_to_an_older_backup() {
+    assert_eq!(after_accident(&[(100, [1, 1]), (200, [1, 999])], &[]), "200");
+}

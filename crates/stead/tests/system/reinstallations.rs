@@ -117,10 +117,10 @@ fn the_question_returns_with_the_empty_data() {
     assert!(!cluster.sh(&format!("{undo} --yes --data-dir data 2>&1")).ok().contains("may be EMPTY"));
     has_orders_and_no_problem(cluster);
 
-    // The latest undo has the empty data, as this volume has.
+    // One undo has the empty data, and the other is older than the volume that this retains.
     adopt(&empty);
     is_empty_and_asked(cluster);
-    assert_eq!(advice(cluster, "stead restore"), undo);
+    assert_eq!(advice(cluster, "stead "), format!("stead volume adopt {full}"));
 }
 
 #[test]
