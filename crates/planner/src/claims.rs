@@ -129,7 +129,8 @@ impl Claim {
     /// Whether it [lacks](Claim::lacks) data that has left a trace, or that it has had itself before its last restore.
     pub fn lacks_traced_data(&self) -> bool {
         let mut received = self.history.received();
-        received.retain(|(start, _)| ![self.start(), Start::Emptied].contains(start));
+        let own_start = self.start();
+        received.retain(|(start, _)| ![own_start, Start::Emptied].contains(start));
         let mut times = received.into_iter().map(|(_, time)| time).chain(self.first_trace);
         times.any(|time| self.lacks(SavedClaim { time, created: None }))
     }

@@ -53,6 +53,15 @@ impl Start {
         }
     }
 
+    /// Whether such data can have what a claim that started empty at this time lacks.
+    pub fn may_precede(self, time: Timestamp) -> bool {
+        match self {
+            Start::Settled => true,
+            Start::EmptyAt(own) => own < time,
+            Start::Emptied => false,
+        }
+    }
+
     pub fn empty_at(self) -> Option<Timestamp> {
         if let Start::EmptyAt(time) = self { Some(time) } else { None }
     }

@@ -32,8 +32,7 @@ fn has_earlier_data(point: &Point, start: Option<Start>, empty_at: Timestamp) ->
         return point.time < empty_at && start != Some(Start::Emptied);
     }
     // An older undo has what its owner had given up before the accident.
-    let has_started_earlier = start.and_then(Start::empty_at).is_some_and(|time| time < empty_at);
-    empty_at < point.time && (has_started_earlier || start == Some(Start::Settled))
+    empty_at < point.time && start.is_some_and(|start| start.may_precede(empty_at))
 }
 
 /// The commands that restore them.

@@ -89,10 +89,6 @@ impl Retained {
         })
     }
 
-    fn has_data_from_before(&self, time: Timestamp) -> bool {
-        self.start == Start::Settled || self.has_started_before(time)
-    }
-
     fn has_started_before(&self, time: Timestamp) -> bool {
         self.start.empty_at().is_some_and(|start| start < time)
     }
@@ -223,7 +219,7 @@ impl Remains {
     pub fn without_data_since(mut self, empty_at: Timestamp) -> Remains {
         if self.earlier.is_empty() {
             let count = self.last.retained.len();
-            self.last.retained.retain(|one| one.has_data_from_before(empty_at));
+            self.last.retained.retain(|one| one.start.may_precede(empty_at));
             self.last.is_all_retained &= self.last.retained.len() == count;
             self.last.last_backup = self.last.last_backup.filter(|saved| saved.time < empty_at);
             self.last.latest_backup = self.last.latest_backup.filter(|time| *time < empty_at);
@@ -234,7 +230,7 @@ impl Remains {
     /// Whether the retained volumes or a backup have a later state of the data from before `empty_at` than a snapshot.
     pub fn supersede(&self, snapshot: Timestamp, empty_at: Timestamp) -> bool {
         let is_later =
-            |one: &Retained| one.has_data_from_before(empty_at) && snapshot.as_second() <= one.since.as_second();
+            |one: &Retained| one.start.may_precede(empty_at) && snapshot.as_second() <= one.since.as_second();
         let has_later_volumes = self.last.are_volumes_best() && self.last.retained.iter().all(is_later);
         has_later_volumes || self.last.latest_backup.is_some_and(|time| snapshot <= time && time < empty_at)
     }

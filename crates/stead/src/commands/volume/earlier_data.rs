@@ -104,21 +104,13 @@ fn volume_before(client: Client, claim: &Key, own_name: &str, time: Timestamp) -
         if let Some(since) = trace_of(&volume).map(|(_, since)| since).or(in_use).filter(|since| *since < time)
             && name != own_name
             && named_claim(&volume) == *claim
-            && has_data_from_before(&volume, time)
+            // A restore may have replaced the data of an old volume.
+            && volume_start::of(&volume).may_precede(time)
         {
             earlier.push((since, name.to_owned()));
         }
     }
     Ok(earlier.into_iter().max().map(|(_, name)| name))
-}
-
-/// A restore may have replaced the data of an old volume.
-fn has_data_from_before(volume: &Value, time: Timestamp) -> bool {
-    match volume_start::of(volume) {
-        Start::Settled => true,
-        Start::EmptyAt(start) => start < time,
-        Start::Emptied => false,
-    }
 }
 
 /// A repository that does not answer must not hold up a rescue. The adoption reports it when it looks for its history.
