@@ -5,6 +5,7 @@
 
 pub mod archive;
 pub mod compression;
+pub mod contents;
 pub mod copy;
 pub mod digest;
 #[cfg(test)]

@@ -208,6 +208,7 @@ impl Host {
         self.ensure_pod_run(uid).and_then(|()| fs::create_dir_all(&sandbox)).map_err(|e| fault("", e))?;
         let now = jiff::Timestamp::now();
         let mut places = self.volumes_of(uid).map_err(|e| fault("", e))?;
+        let mut empty = Vec::new();
         for volume in volumes {
             let fault = |e| fault(&volume.name, e);
             check_name(&volume.name).map_err(fault)?;
@@ -232,6 +233,9 @@ impl Host {
             let is_in_use = places.contains_key(&volume.name) || volume.fs_group.is_some() && self.is_used(&at, uid);
             let set_up = || mount::ensure_volume(volume, &at, &self.paths.pod_run(uid), is_in_use, now);
             self.with_device(uid, volume, set_up).map_err(fault)?;
+            if volume.awaiting_claim.is_some() && !stead_file_tree::contents::has_files(&at) {
+                empty.push(volume.name.clone());
+            }
             if places.insert(volume.name.clone(), at.clone()) != Some(at) {
                 record::write(&sandbox.join("volumes.json"), &places).map_err(fault)?;
             }
@@ -246,7 +250,7 @@ impl Host {
         if let Some((volume, expansion)) = growing {
             self.csi.expand(uid, volume, expansion)?;
         }
-        Ok(Observation::Volumes { pod: uid.to_string() })
+        Ok(Observation::Volumes { pod: uid.to_string(), empty })
     }
 
     /// Whether another running pod uses the volume at this path.

@@ -1,5 +1,7 @@
 //! PersistentVolumeClaim (V-01, V-02, V-14).
 
+pub mod first_mount;
+
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
 use stead_api::names::dns1123_subdomain;

@@ -193,6 +193,8 @@ pub enum Observation {
     Sandbox(Sandbox),
     Volumes {
         pod: PodUid,
+        /// Of the volumes with an awaiting claim, the names of those without files.
+        empty: Vec<String>,
     },
     SandboxStopped {
         pod: PodUid,

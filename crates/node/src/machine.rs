@@ -140,7 +140,7 @@ impl FakeMachine {
             Action::EnsureVolumes { ref pod, .. } if !self.sandboxes.contains_key(pod) => {
                 failed(action, Reason::NotFound, "no such pod".into(), now)
             }
-            Action::EnsureVolumes { pod, .. } => Observation::Volumes { pod },
+            Action::EnsureVolumes { pod, .. } => Observation::Volumes { pod, empty: Vec::new() },
             Action::StopSandbox { pod } => {
                 self.kill_all(&pod, now);
                 if let Some(sandbox) = self.sandboxes.get_mut(&pod) {

@@ -247,7 +247,7 @@ impl<'a> Running<'a> {
                 plan.actions.push(Action::EnsureVolumes { pod: pod.pod.uid.clone(), volumes });
             }
         }
-        pod.volumes.is_some()
+        pod.volumes.as_ref().is_some_and(|mounted| mounted.awaiting_claims.is_empty())
     }
 
     fn waits(&self, retry: Option<&self::state::Retry>, plan: &mut Plan) -> bool {

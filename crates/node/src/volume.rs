@@ -19,6 +19,7 @@ mod kubelet_path;
 mod nfs;
 mod presence;
 pub mod reclaim;
+pub mod taken_over;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -89,7 +90,8 @@ pub fn resolve(
                     .filter(|_| takes_fs_group(volume, &source))
                     .and_then(|security| fs_group(security, &source));
                 let kubelet_path = kubelet_path::of(typed, volume, &source, context.snapshot);
-                volumes.push(Volume { name: volume.name.clone(), source, fs_group, kubelet_path });
+                let awaiting_claim = taken_over::awaiting_claim(resolving.namespace(), volume, context.snapshot);
+                volumes.push(Volume { name: volume.name.clone(), source, fs_group, kubelet_path, awaiting_claim });
             }
             Err(VolumeError::Pending) => is_pending = true,
             Err(VolumeError::NodeAffinity(name)) => {

@@ -182,7 +182,7 @@ pub fn show_observation(observation: &Observation) -> String {
         Observation::Sandbox(sandbox) => format!("sandbox {} {:?}", short(&sandbox.pod.uid), sandbox.state),
         Observation::SandboxStopped { pod } => format!("sandbox stopped {}", short(pod)),
         Observation::PodRemoved { pod } => format!("pod removed {}", short(pod)),
-        Observation::Volumes { pod } => format!("volumes {}", short(pod)),
+        Observation::Volumes { pod, .. } => format!("volumes {}", short(pod)),
         Observation::Probed { container, kind, result, .. } => {
             format!("probed {}/{} {kind:?} {}", short(&container.pod), container.name, *result == ProbeResult::Success)
         }

@@ -194,7 +194,7 @@ pub(crate) fn cluster_roles() -> Vec<(&'static str, Value)> {
         (
             "stead:directory-provisioner",
             rules([
-                ("core", "persistentvolumes", "get patch"),
+                ("core", "persistentvolumeclaims persistentvolumes", "get patch"),
                 ("snapshot.storage.k8s.io", "volumesnapshotcontents", "get patch"),
             ]),
         ),

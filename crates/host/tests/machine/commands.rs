@@ -155,7 +155,8 @@ fn a_pod_can_have_a_user_namespace() {
         assert!(matches!(made, Observation::Sandbox(_)), "{made:?}");
         let directory = VolumeSource::Directory { limit: None, path: world.dir.join("kept") };
         let fs_group = Some(FsGroup { gid: 2000, only_on_root_mismatch: true });
-        let volumes = vec![Volume { kubelet_path: None, name: "v".into(), source: directory, fs_group }];
+        let volumes =
+            vec![Volume { kubelet_path: None, awaiting_claim: None, name: "v".into(), source: directory, fs_group }];
         world.perform(Action::EnsureVolumes { pod: pod.into(), volumes });
         let mut spec = container(pod, "main", &format!("{who}; touch /v/{pod}; {IDLE}"));
         spec.security.run_as_user = Some(if shares { 33 } else { 0 });
@@ -212,6 +213,7 @@ fn mount_points_behind_symlinks_are_resolved() {
     world.sandbox("uid-1");
     let directory = |name: &str| Volume {
         kubelet_path: None,
+        awaiting_claim: None,
         name: name.into(),
         source: VolumeSource::Directory { limit: None, path: world.dir.join(name) },
         fs_group: None,
@@ -231,7 +233,7 @@ fn mount_points_behind_symlinks_are_resolved() {
 fn environment_variables_are_read_from_files() {
     let world = World::new("envfile");
     world.sandbox("uid-1");
-    let volume = Volume { kubelet_path: None, name: "v".into(), source: VolumeSource::EmptyDir, fs_group: None };
+    let volume = Volume::plain("v", VolumeSource::EmptyDir);
     world.perform(Action::EnsureVolumes { pod: "uid-1".into(), volumes: vec![volume] });
     let mut spec = container("uid-1", "writer", "echo \"ROLE='primary'\" > /v/env");
     spec.mounts = vec![mount("v", "/v")];

@@ -218,7 +218,7 @@ fn volumes_declared_by_an_image_are_writable() {
     oci_layout(&layout, "own:1", false);
     let id = world.host().load_images(&layout, &|_, _| {}).unwrap()[0].id.clone();
     world.sandbox("uid-1");
-    let empty = Volume { kubelet_path: None, name: "mine".into(), source: VolumeSource::EmptyDir, fs_group: None };
+    let empty = Volume::plain("mine", VolumeSource::EmptyDir);
     world.perform(Action::EnsureVolumes { pod: "uid-1".into(), volumes: vec![empty] });
     let script = "cat /srv/upper; for f in /srv/x /made/here/x /etc/x; do touch $f 2>/dev/null && echo $f; done";
     for (name, read_only_root, seen) in

@@ -327,9 +327,9 @@ fn a_container_that_cannot_start_counts_as_exited_or_leaves_nothing() {
 fn containers_end_with_a_reboot_and_data_is_kept() {
     let mut world = World::new("reboot");
     world.sandbox("uid-1");
-    let volume = Volume { kubelet_path: None, name: "data".into(), source: VolumeSource::EmptyDir, fs_group: None };
+    let volume = Volume::plain("data", VolumeSource::EmptyDir);
     let volumes = Action::EnsureVolumes { pod: "uid-1".into(), volumes: vec![volume] };
-    assert_eq!(world.perform(volumes.clone()), Observation::Volumes { pod: "uid-1".into() });
+    assert_eq!(world.perform(volumes.clone()), Observation::Volumes { pod: "uid-1".into(), empty: vec![] });
     let mut spec =
         container("uid-1", "main", "cat /data/f; echo kept > /data/f; echo up; while :; do sleep 0.02; done");
     spec.mounts = vec![Mount {

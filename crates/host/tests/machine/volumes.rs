@@ -49,7 +49,7 @@ fn mount(volume: &str, path: &str) -> Mount {
 }
 
 fn volume(name: &str, source: VolumeSource) -> Volume {
-    Volume { kubelet_path: None, name: name.into(), source, fs_group: None }
+    Volume::plain(name, source)
 }
 
 fn files(list: &[(&str, &str)]) -> VolumeSource {
@@ -59,7 +59,7 @@ fn files(list: &[(&str, &str)]) -> VolumeSource {
 
 fn ensure(world: &World, volumes: Vec<Volume>) {
     let answer = world.perform(Action::EnsureVolumes { pod: "uid-1".into(), volumes });
-    assert_eq!(answer, Observation::Volumes { pod: "uid-1".into() });
+    assert_eq!(answer, Observation::Volumes { pod: "uid-1".into(), empty: vec![] });
 }
 
 /// Databases close their directory to others. fsGroup is applied only for the first of the pods that use a volume at
@@ -74,7 +74,7 @@ fn fs_group_is_applied_once_for_all_pods_that_use_a_volume() {
         let volumes =
             vec![Volume { fs_group, ..volume("claim", VolumeSource::Directory { limit: None, path: claim.clone() }) }];
         let mounted = world.perform(Action::EnsureVolumes { pod: uid.into(), volumes });
-        assert_eq!(mounted, Observation::Volumes { pod: uid.into() });
+        assert_eq!(mounted, Observation::Volumes { pod: uid.into(), empty: vec![] });
         std::fs::metadata(&database).map_or(0, |meta| meta.mode() & 0o7777)
     };
     world.sandbox("uid-1");

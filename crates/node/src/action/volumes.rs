@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use stead_api::Key;
+
 #[derive(Debug, Clone, PartialEq, Hash)]
 pub struct Volume {
     /// The name in `spec.volumes`.
@@ -12,6 +14,14 @@ pub struct Volume {
     pub fs_group: Option<FsGroup>,
     /// Where the kubelet has it below `pods/UID/volumes`. `None` if it is not there, or a driver puts it there.
     pub kubelet_path: Option<String>,
+    /// Its claim, if that waits to learn whether the volume has files.
+    pub awaiting_claim: Option<Key>,
+}
+
+impl Volume {
+    pub fn plain(name: &str, source: VolumeSource) -> Volume {
+        Volume { name: name.to_owned(), source, fs_group: None, kubelet_path: None, awaiting_claim: None }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Hash)]

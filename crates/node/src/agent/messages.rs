@@ -55,6 +55,7 @@ pub(crate) enum Pending {
     Identity,
     Csi,
     Expansion(PodUid),
+    FirstMount(PodUid),
 }
 
 /// The back-off after a request that failed.

@@ -24,7 +24,8 @@ impl NodeAgent {
             Observation::Image { image, found } => self.image_answered(now, &image, found.map(Arc::new)),
             Observation::PullProgress { .. } | Observation::ImageRemoved { .. } => {}
             Observation::Sandbox(sandbox) => self.sandbox_made(now, sandbox),
-            Observation::Volumes { pod } => {
+            Observation::Volumes { pod, empty } => {
+                self.report_first_mounts(&pod, &empty);
                 self.report_expansion(now, &pod, None);
                 self.with_pod(&pod, mounted);
             }
@@ -374,6 +375,7 @@ impl NodeAgent {
             // The pod runs with the old size, as with the kubelet.
             Action::EnsureVolumes { pod, .. } if failure.reason == Reason::VolumeResizeInUse => {
                 self.record_pod_event(&pod, &Event::warning(failure.reason.as_str(), failure.message), now);
+                self.report_first_mounts(&pod, &[]);
                 self.with_pod(&pod, mounted);
             }
             Action::EnsureVolumes { pod, volumes } => {

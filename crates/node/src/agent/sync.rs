@@ -281,6 +281,11 @@ impl NodeAgent {
                     self.dirty.insert(uid);
                 }
             }
+            Some(Pending::FirstMount(uid)) => {
+                if let Err(status) = result {
+                    self.first_mount_not_reported(now, &uid, &status);
+                }
+            }
             Some(Pending::Reclaim(key)) => self.reclaim.replied(now, &key, result.is_ok()),
         }
     }

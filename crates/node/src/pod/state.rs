@@ -215,6 +215,8 @@ pub struct VolumesDigest {
     pub directories: Vec<PathBuf>,
     /// The first volume that has to grow. The machine grows one at a time.
     pub growing: Option<Box<CsiVolume>>,
+    /// See [`Volume::awaiting_claim`]. Each has the name of its volume before it.
+    pub awaiting_claims: Box<[(String, stead_api::Key)]>,
 }
 
 impl VolumesDigest {
@@ -227,7 +229,13 @@ impl VolumesDigest {
             VolumeSource::Csi(csi) if csi.expansion.is_some() => Some(csi.clone()),
             _ => None,
         });
-        VolumesDigest { hash: digest(volumes), growing, directories: volumes.iter().filter_map(directory).collect() }
+        let awaiting = |volume: &Volume| Some((volume.name.clone(), volume.awaiting_claim.clone()?));
+        VolumesDigest {
+            hash: digest(volumes),
+            growing,
+            directories: volumes.iter().filter_map(directory).collect(),
+            awaiting_claims: volumes.iter().filter_map(awaiting).collect(),
+        }
     }
 }
 

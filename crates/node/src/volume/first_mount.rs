@@ -65,7 +65,7 @@ impl NodeAgent {
                 if self.reclaim.made.contains(&key) {
                     let source = VolumeSource::HostPath { path: path.clone(), kind: HostPathKind::Directory };
                     // The FailedMount Event of a missing directory has this name, so it is that of the volume's object.
-                    checks.push(Volume { kubelet_path: None, name: key.name.to_string(), source, fs_group: None });
+                    checks.push(Volume::plain(&key.name, source));
                 } else if snapshot.get(&key).is_some() {
                     self.reclaim.first_mounts.insert(key, pod.clone());
                 }

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::cluster::Cluster;
 use crate::plans::{agree, refused};
-use crate::replaced_claims::{RETAIN, advice, install};
+use crate::replaced_claims::{RETAIN, advice, install, install_set};
 use crate::sets;
 
 /// A cluster whose set has a file `orders`, and no backup.
@@ -151,13 +151,71 @@ fn a_volume_that_its_owner_reserves_by_name_answers_by_its_data() {
         cluster.kubectl("delete namespace shop").ok();
         cluster.eventually(&format!("kubectl get pv {volume} -o yaml | grep -q stead.local/data-start"));
         cluster.wait(&format!("pv/{volume}"), "jsonpath={.status.phase}=Released");
-        cluster.kubectl(&format!(r#"patch pv {volume} -p '{{"spec": {{"claimRef": {{"uid": null}}}}}}'"#)).ok();
+        reserve(cluster, volume);
         install(cluster);
     };
     install_on(&full);
     has_orders_and_no_problem(cluster);
     install_on(&empty);
     is_empty_and_asked(cluster);
+}
+
+/// Deletes the application, and the files of a volume that it leaves.
+fn empty_by_hand(cluster: &Cluster, volume: &str) {
+    cluster.kubectl("delete namespace shop").ok();
+    cluster.wait(&format!("pv/{volume}"), "jsonpath={.status.phase}=Released");
+    let directory = cluster.value(&format!("pv {volume}"), "{.spec.hostPath.path}");
+    assert!(directory.starts_with(cluster.dir.to_str().unwrap()), "{directory}");
+    cluster.sh(&format!("rm {directory}/* && mkdir {directory}/left-by-a-sub-path")).ok();
+}
+
+fn reserve(cluster: &Cluster, volume: &str) {
+    cluster.kubectl(&format!(r#"patch pv {volume} -p '{{"spec": {{"claimRef": {{"uid": null}}}}}}'"#)).ok();
+}
+
+#[test]
+fn a_volume_that_was_emptied_by_hand_does_not_pass_for_the_earlier_data() {
+    let cluster = &unprotected("emptied-by-hand");
+    let volume = &retain(cluster);
+    rotate(cluster);
+    let full = cluster.sh("ls kept").ok().trim().to_owned();
+    empty_by_hand(cluster, volume);
+    reserve(cluster, volume);
+    install(cluster);
+    assert_eq!(&cluster.value("pvc data-db-0 -n shop", "{.spec.volumeName}"), volume);
+    is_empty_and_asked(cluster);
+    assert!(rotate(cluster).contains(&format!("{full} stays: claim shop/data-db-0")));
+    follow(cluster, &advice(cluster, "stead restore"));
+    has_orders_and_no_problem(cluster);
+
+    empty_by_hand(cluster, volume);
+    install(cluster);
+    cluster.stead(&format!("volume adopt {volume} --yes")).ok();
+    cluster.eventually("kubectl -n shop exec db-0 -- test -d /data/left-by-a-sub-path");
+    is_empty_and_asked(cluster);
+}
+
+#[test]
+fn a_claim_that_names_an_emptied_static_volume_is_in_question() {
+    let cluster = &sets::cluster("named-and-emptied", 1);
+    let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
+        "metadata": {"name": "data-db-0", "namespace": "shop"},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}, "volumeName": "first"}});
+    let install_on_first = || {
+        add_static_volumes(cluster, ["first", "second"]);
+        cluster.kubectl("create namespace shop").ok();
+        cluster.apply(&claim.to_string());
+        cluster.wait("pvc/data-db-0 -n shop", "jsonpath={.status.phase}=Bound");
+        install_set(cluster);
+    };
+    install_on_first();
+    cluster.kubectl("-n shop exec db-0 -- touch /data/orders").ok();
+    rotate(cluster);
+    has_orders_and_no_problem(cluster);
+    empty_by_hand(cluster, "first");
+    cluster.kubectl("delete pv --all").ok();
+    install_on_first();
+    assert!(advice(cluster, "kubectl -n").contains(" pvc data-db-0 "));
 }
 
 #[test]

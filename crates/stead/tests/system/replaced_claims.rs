@@ -12,10 +12,14 @@ use crate::sets;
 pub const RETAIN: &str = r#"{"spec": {"persistentVolumeReclaimPolicy": "Retain"}}"#;
 
 pub fn install(cluster: &Cluster) {
+    cluster.kubectl("create namespace shop").ok();
+    install_set(cluster);
+}
+
+pub fn install_set(cluster: &Cluster) {
     let mut set = sets::manifest(cluster, "db", &[]);
     set["metadata"]["namespace"] = json!("shop");
     set["spec"]["replicas"] = json!(2);
-    cluster.kubectl("create namespace shop").ok();
     cluster.kubectl("-n shop create service clusterip db --clusterip None").ok();
     cluster.apply(&set.to_string());
     cluster.wait("sts/db -n shop", "condition=RolloutComplete");

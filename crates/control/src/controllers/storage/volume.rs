@@ -21,6 +21,7 @@ mod csi_snapshot;
 pub mod directory;
 pub mod disk_room;
 pub mod ephemeral;
+mod first_mount;
 pub mod follow;
 pub mod group_snapshot;
 pub mod identity;

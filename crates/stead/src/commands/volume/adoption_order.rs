@@ -12,6 +12,7 @@ use stead_control::facts::volume_start;
 use stead_control::names::VOLUME;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::reservation::{Change, DURATION, ORDER, Order, Reservation};
+use stead_kinds::persistentvolumeclaim::first_mount::{AWAITED, FIRST_MOUNT};
 use stead_planner::claims::name_of;
 use stead_planner::history::History;
 
@@ -56,6 +57,7 @@ impl Wanted {
             occupant.fit(&mut spec);
             occupant.bequeath_to(&mut claim, volume_start::of(&self.volume));
         }
+        claim["metadata"]["annotations"][FIRST_MOUNT] = json!(AWAITED);
         claim["spec"] = json!({
             "accessModes": spec["accessModes"],
             "resources": {"requests": spec["capacity"]},

@@ -9,13 +9,14 @@ use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::persistentvolume::disks::Share;
 use stead_kinds::persistentvolume::identity::{HELD, Report};
+use stead_kinds::persistentvolumeclaim::first_mount::{EMPTY, FIRST_MOUNT};
 use stead_kinds::statefulset::EMPTIED;
 use stead_planner::claims::{Claim, name_of};
 use stead_planner::replacements::Beginning;
 use stead_planner::start::{DATA_START, Start};
 
 use super::disk_room::{self, Demand};
-use super::{directory, nfs, provision, snapshot};
+use super::{directory, first_mount, nfs, provision, snapshot};
 use crate::controllers::storage::volume::search::{find_volume, promised, reserved};
 use crate::facts::matching::{self, BIND_COMPLETED, BOUND_BY_CONTROLLER};
 use crate::facts::names::{CLAIM, DIRECTORY_PROVISIONER, SNAPSHOT, STORAGE_CLASS, VOLUME};
@@ -34,6 +35,10 @@ pub const STORAGE_PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner"
 
 pub fn reconcile(view: &View, claim: &Arc<Object>) -> Plan {
     let mut plan = Plan::none();
+    if claim.meta.annotation(FIRST_MOUNT) == Some(EMPTY) {
+        plan.update(CLAIM, first_mount::started_empty(claim.value(), view.now));
+        return plan;
+    }
     if claim.meta.is_deleting() {
         if finalizers::has(claim, PROTECTION) && !is_in_use(view, claim) {
             match waiting_clone(view, claim) {
@@ -263,6 +268,7 @@ fn bind_to(view: &View, claim: &Arc<Object>, volume: &Arc<Object>, plan: &mut Pl
     if starts_beside_orphan(view, claim, volume) {
         value["metadata"]["annotations"][EMPTIED] = facts::time(view.now);
     }
+    first_mount::ask(&mut value, volume);
     if let Some(provisioner) = volume.meta.annotation(directory::PROVISIONED_BY) {
         value["metadata"]["annotations"][STORAGE_PROVISIONER] = json!(provisioner);
     }
