@@ -12,12 +12,12 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use jiff::Timestamp;
-use stead_backup_format::archive::manifest_of;
-use stead_backup_format::manifest::Manifest;
-use stead_backup_format::{archived_claims, schedules};
+use stead_backup_format::archive::{ALL_NAMESPACES, Archive, manifest_of};
+use stead_backup_format::manifest::{Manifest, Volume};
+use stead_backup_format::schedules;
 use stead_cli::flags::Backup;
 use stead_client::Client;
-use stead_planner::claims::{Claims, SavedClaim};
+use stead_planner::claims::{Claims, SavedClaim, key_of};
 use stead_planner::replacements::{in_question, is_open_alone};
 use stead_planner::retention::MISSING_CLAIM_HOLD;
 
@@ -75,16 +75,16 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
     let mut covered: BTreeSet<String> = with_files(&newest).collect();
     let mut has_volumes = newest.has_volumes;
     let live = live_claims(Client::new(&asked.cluster.data_dir), "").context("no older archive was removed")?;
-    let noted = archived_claims::read(&asked.cluster.data_dir);
+    let mut seen_claims = BTreeSet::new();
     let mut hold = Hold { room: keep.get(), live: &live, claims: BTreeSet::new() };
     // The clock may have been set back, so the new archive need not have the last name.
     for (age, older) in names(directory, END)?.into_iter().filter(|other| *other != name).rev().enumerate() {
         let manifest = manifest_of(&directory.join(&older)).unwrap_or_default();
         let mut only_here: Vec<String> =
             with_files(&manifest).filter(|volume| covered.insert(volume.clone())).collect();
-        // A static volume keeps its name for the next claim, so later archives only seem to cover it.
-        let is_noted = unlisted::is_noted(&noted, &directory.join(&older));
-        let last_here = if is_noted { with_files(&manifest).collect() } else { only_here.clone() };
+        // A volume that is used again keeps its name for the next claim, so later archives only seem to cover it.
+        let mut last_here = last_of_earlier_claims(&directory.join(&older), &manifest, &live, &mut seen_claims);
+        last_here.extend(only_here.iter().cloned());
         let replaced = replaced_claim(&manifest, &last_here, &live);
         let deleted = deleted_claims(&manifest, &last_here, &live);
         let is_held = hold.takes(&deleted, manifest.time);
@@ -112,13 +112,45 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
     HookFailure::check(&newest)
 }
 
+/// The volumes of the archive whose claims are deleted or replaced, and in no later archive.
+///
+/// `seen` collects the uids of such claims. Only an archive that has some is read beyond its manifest.
+fn last_of_earlier_claims(file: &Path, archive: &Manifest, live: &Claims, seen: &mut BTreeSet<String>) -> Vec<String> {
+    let mut volumes = Vec::from_iter(with_files(archive));
+    let saved = saved_in(archive);
+    volumes.retain(|volume| {
+        let claim = archive.find(volume).and_then(Volume::claim);
+        claim.is_some_and(|name| is_deleted(archive, name, live) || live[name].lacks(saved))
+    });
+    if volumes.is_empty() {
+        return volumes;
+    }
+    // An archive that cannot be read just now must not go for that reason.
+    let Ok(opened) = Archive::open(file, Some(ALL_NAMESPACES), None) else { return volumes };
+    volumes.retain(|volume| {
+        let claim = archive.find(volume).and_then(|volume| opened.contents.objects.get(&key_of(volume.claim()?)));
+        let own = claim.filter(|claim| claim["spec"]["volumeName"] == **volume);
+        own.and_then(|claim| claim["metadata"]["uid"].as_str()).is_some_and(|uid| seen.insert(uid.to_owned()))
+    });
+    volumes
+}
+
+/// An archive of an earlier release has no time, and is older than any that has.
+fn saved_in(archive: &Manifest) -> SavedClaim {
+    SavedClaim { time: archive.time.unwrap_or_default(), created: None }
+}
+
+/// Whether a claim of the archive was deleted since, whether or not another has its name now.
+fn is_deleted(archive: &Manifest, claim: &str, live: &Claims) -> bool {
+    live.get(claim).is_none_or(|claim| archive.time < claim.created)
+}
+
 /// A claim whose owner is still asked for the data that one of these volumes has in the archive.
 fn replaced_claim<'a>(archive: &'a Manifest, volumes: &[String], live: &Claims) -> Option<&'a str> {
     if volumes.is_empty() {
         return None;
     }
-    // An archive of an earlier release has no time, and is older than any that has.
-    let saved = SavedClaim { time: archive.time.unwrap_or_default(), created: None };
+    let saved = saved_in(archive);
     let open = in_question(live, &|claim| live[claim].lacks(saved));
     for name in volumes.iter().filter_map(|volume| archive.find(volume)?.claim()) {
         let Some(claim) = live.get(name).filter(|claim| claim.lacks(saved)) else { continue };
@@ -130,10 +162,10 @@ fn replaced_claim<'a>(archive: &'a Manifest, volumes: &[String], live: &Claims) 
     None
 }
 
-/// The claims of these volumes of the archive that were deleted since, whether or not others have their names now.
+/// The claims of these volumes of the archive that were deleted since.
 fn deleted_claims<'a>(archive: &'a Manifest, volumes: &[String], live: &Claims) -> Vec<&'a str> {
-    let is_deleted = |name: &&str| live.get(*name).is_none_or(|claim| archive.time < claim.created);
-    volumes.iter().filter_map(|volume| archive.find(volume)?.claim()).filter(is_deleted).collect()
+    let claims = volumes.iter().filter_map(|volume| archive.find(volume)?.claim());
+    claims.filter(|claim| is_deleted(archive, claim, live)).collect()
 }
 
 /// Chooses among the last archives of deleted claims, which it has to see from the newest to the oldest.

@@ -11,7 +11,7 @@ use stead_client::Client;
 use stead_client::profile::quoted;
 use stead_control::names::CLAIM;
 use stead_planner::claims::name_of;
-use stead_planner::traces::{ArchivedClaim, ArchivedClaims};
+use stead_planner::traces::ArchivedClaim;
 
 use crate::commands::catalog::local;
 use crate::complain;
@@ -23,19 +23,10 @@ pub fn note_archive(client: Client, manifest: &Manifest, file: &Path) {
     note(client, manifest, manifest.time.unwrap_or_else(Timestamp::now), &place);
 }
 
-/// Whether it is the last archive of some claim.
-pub fn is_noted(noted: &ArchivedClaims, file: &Path) -> bool {
-    place_of(file).is_some_and(|place| noted.values().flatten().any(|claim| claim.place == place))
-}
-
-fn place_of(file: &Path) -> Option<String> {
-    Some(quoted(&file.canonicalize().ok()?.display().to_string()))
-}
-
 /// Call this before the archive is removed, so that no advice names it.
 pub fn forget_archive(data_dir: &Path, file: &Path) {
-    let Some(place) = place_of(file) else { return };
-    if let Err(error) = archived_claims::forget(data_dir, &place) {
+    let Ok(path) = file.canonicalize() else { return };
+    if let Err(error) = archived_claims::forget(data_dir, &quoted(&path.display().to_string())) {
         complain!("stead: `stead status` may still name {}: {error:#}", file.display());
     }
 }
