@@ -1,18 +1,37 @@
-//! Puts the contents of `local` and `hostPath` volumes back at their paths. A path that has files keeps them: they are
-//! newer than the backup.
+//! Puts the contents of `local` and `hostPath` volumes back at their paths. A path that has files keeps them: they may be
+//! a later state of the backup's.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
+use jiff::Timestamp;
 use stead_backup_restic::Member;
+use stead_file_tree::contents;
 
 use crate::archive::name_of;
-use crate::manifest::Manifest;
+use crate::manifest::{Manifest, Volume};
 
 /// Within the volume, which may be a disk of its own: its contents until they are complete.
 const UNFINISHED: &str = ".stead-restore";
+
+/// The volumes that keep their files, by name.
+pub type Kept = BTreeMap<String, KeptFiles>;
+
+#[derive(Clone, Copy)]
+pub struct KeptFiles {
+    /// When the first of them came, if the backup has files and all of these are younger. They may be unrelated then.
+    pub all_new_since: Option<Timestamp>,
+}
+
+impl KeptFiles {
+    /// `saved_at` is the time of the backup. Archives of earlier releases do not have it.
+    pub fn of(oldest: Timestamp, saved: Option<&Volume>, saved_at: Option<Timestamp>) -> KeptFiles {
+        let had_files = saved.is_some_and(|volume| volume.files > 0);
+        KeptFiles { all_new_since: (had_files && saved_at.is_some_and(|time| time < oldest)).then_some(oldest) }
+    }
+}
 
 /// Dropping this removes what is not finished.
 pub struct StaticVolumes {
@@ -22,8 +41,8 @@ pub struct StaticVolumes {
     unfinished: Vec<PathBuf>,
     /// The paths that were missing. An empty directory in their place would let pods start without data.
     created: Vec<PathBuf>,
-    /// The names of the volumes that keep their files.
-    pub kept: BTreeSet<String>,
+    /// The time of the oldest file of each volume that keeps its files.
+    pub oldest_files: BTreeMap<String, Timestamp>,
 }
 
 impl StaticVolumes {
@@ -33,7 +52,7 @@ impl StaticVolumes {
             notify,
             unfinished: Vec::new(),
             created: Vec::new(),
-            kept: BTreeSet::new(),
+            oldest_files: BTreeMap::new(),
         }
     }
 
@@ -68,7 +87,7 @@ impl StaticVolumes {
                     "stead: {} has files and stays as it is; the archive has its copy in {member}",
                     path.display()
                 ));
-                self.kept.insert(name_of(member).to_owned());
+                self.oldest_files.insert(name_of(member).to_owned(), contents::oldest_file(&path).unwrap_or_default());
                 return Ok(None);
             }
             (false, true) => stead_io::tree::remove(&place)?,
@@ -85,6 +104,12 @@ impl StaticVolumes {
             self.manifest.volumes.iter().filter_map(|volume| volume.path.clone().zip(volume.member.clone())).collect();
         let member = |(_, name): (PathBuf, String)| Ok(self.place(&name)?.map(|path| Member { name, path }));
         all.into_iter().map(member).filter_map(Result::transpose).collect()
+    }
+
+    /// `saved_at` gives the time of a volume's backup.
+    pub fn kept(&self, saved_at: impl Fn(&str) -> Option<Timestamp>) -> Kept {
+        let judge = |name: &str, oldest| KeptFiles::of(oldest, self.manifest.find(name), saved_at(name));
+        self.oldest_files.iter().map(|(name, oldest)| (name.clone(), judge(name, *oldest))).collect()
     }
 
     pub fn finish(mut self) -> Result<()> {

@@ -165,7 +165,7 @@ impl<'a> Machine<'a> {
                 return Ok(Answer::BackedUp(Box::new(made)));
             }
             Order::ReserveVolumes(names) => self.restorer.reserve(names)?,
-            Order::Fetch(order) => self.restorer.fetch(order)?,
+            Order::Fetch(order) => return self.restorer.fetch(order),
             Order::Install { node, name } => self.restorer.install(&node, &name)?,
             Order::CheckRefill(order) => refill::check(&order, host(server, &order.node)?, &server.snapshot())?,
             Order::Refill { refill, workspace } => self.restorer.refill(&refill, workspace.as_deref())?,

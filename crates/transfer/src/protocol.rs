@@ -184,6 +184,9 @@ pub struct Fetch {
     /// The directory of each member.
     pub directories: BTreeMap<String, String>,
     pub statics: Vec<Volume>,
+    /// Asks for [`Answer::Kept`], which earlier releases neither send nor understand.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reports_kept: bool,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -247,6 +250,8 @@ pub enum Answer {
     Checked(Report),
     Drilled(Drilled),
     SetRecord(SetRecord),
+    /// The time of the oldest file of each static volume that keeps its files.
+    Kept(BTreeMap<String, jiff::Timestamp>),
 }
 
 impl Answer {

@@ -16,6 +16,7 @@ pub mod creation;
 pub mod directories;
 pub(crate) mod extract;
 pub mod in_place;
+mod kept_files;
 pub(crate) mod objects;
 mod owner_status;
 mod owners;
@@ -358,7 +359,9 @@ fn unpack(
         unpacked.changes.histories = catalog.histories();
         let time_of = |volume: &str| Some(assembly.origins.get(volume).unwrap_or(&base).point.time);
         unpacked.note_identities(&assembly.contents, time_of);
-        (unpacked.fetch(&assembly, asked.machines_lost)?, Ok(()), assembly.contents)
+        let statics = unpacked.fetch(&assembly, asked.machines_lost)?;
+        let completeness = kept_files::require_no_new_files(&assembly.contents, &statics.kept(time_of));
+        (statics, completeness, assembly.contents)
     } else {
         fs::create_dir(&record)?;
         let mut archive = Archive::open(&asked.file, Some(ALL_NAMESPACES), Some(&record))?;
@@ -370,7 +373,9 @@ fn unpack(
             None => statics.place(member),
         })?;
         guard(&record)?;
-        (statics, archive.check_volumes(), archive.contents)
+        let kept = statics.kept(|_| archive.contents.manifest.time);
+        let completeness = archive.check_volumes().and(kept_files::require_no_new_files(&archive.contents, &kept));
+        (statics, completeness, archive.contents)
     };
     ensure!(record.join(SETTINGS).exists(), "this is no archive of `stead backup`: it has no {SETTINGS}");
     objects::adapt(&record.join(exported::FILE), &unpacked.changes)?;

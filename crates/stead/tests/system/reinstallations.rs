@@ -59,7 +59,7 @@ fn back_up_empty(cluster: &Cluster) {
 #[track_caller]
 fn is_empty_and_asked(cluster: &Cluster) {
     cluster.eventually("kubectl -n shop exec db-0 -- test ! -e /data/orders");
-    assert!(advice(cluster, "kubectl").contains(" pvc data-db-0 stead.local/"));
+    assert!(advice(cluster, "kubectl").contains(" pvc data-db-0 "));
 }
 
 fn has_orders_and_no_problem(cluster: &Cluster) {
@@ -184,7 +184,7 @@ fn a_volume_that_was_emptied_by_hand_does_not_pass_for_the_earlier_data() {
     install(cluster);
     assert_eq!(&cluster.value("pvc data-db-0 -n shop", "{.spec.volumeName}"), volume);
     is_empty_and_asked(cluster);
-    assert!(rotate(cluster).contains(&format!("{full} stays: claim shop/data-db-0")));
+    assert!(rotate(cluster).contains(&format!("{full} stays: claim")));
     follow(cluster, &advice(cluster, "stead restore"));
     has_orders_and_no_problem(cluster);
 
@@ -220,10 +220,7 @@ fn a_claim_that_names_an_emptied_static_volume_is_in_question() {
 
 #[test]
 fn the_advice_for_a_static_volume_brings_it_back() {
-    let cluster = &sets::cluster("static-retained", 1);
-    add_static_volumes(cluster, ["first", "second"]);
-    install(cluster);
-    cluster.kubectl("-n shop exec db-0 -- touch /data/orders").ok();
+    let cluster = &on_static_volumes("static-retained");
     cluster.stead("repository add disk local:$PWD/repository").ok();
     assert!(cluster.stead("backup sts/db -n shop --to disk").fails().contains("Stead has not provisioned claim"));
     add_static_volumes(cluster, ["third", "fourth"]);
@@ -315,32 +312,86 @@ fn a_repository_that_only_a_command_has_named_shows_the_reinstallation() {
     cluster.stead("status --check").ok();
 }
 
-#[test]
-fn the_files_that_a_static_volume_keeps_do_not_pass_for_those_of_the_backup() {
-    let cluster = &sets::cluster("static-kept", 1);
-    add_static_volumes(cluster, ["first", "second"]);
-    install(cluster);
+/// Like [`unprotected`], on the static volumes `first` and `second`.
+fn on_static_volumes(name: &str) -> Cluster {
+    let cluster = sets::cluster(name, 1);
+    add_static_volumes(&cluster, ["first", "second"]);
+    install(&cluster);
     cluster.kubectl("-n shop exec db-0 -- touch /data/orders").ok();
-    rotate(cluster);
-    let full = cluster.sh("ls kept").ok().trim().to_owned();
-    let restore = |accident: &str| {
-        cluster.sh(&format!("kubectl delete namespace shop && {accident}")).ok();
-        let said = cluster.stead(&format!("restore sts/db -n shop --backup {full} --yes 2>&1")).ok();
-        cluster.wait("sts/db -n shop", "condition=RolloutComplete");
-        said
-    };
-    assert!(!restore("true").contains("may not come from"));
-    has_orders_and_no_problem(cluster);
+    cluster
+}
 
+fn reinstall_on_empty_directories(cluster: &Cluster) {
     cluster.sh("kubectl delete namespace shop && kubectl delete pv --all && rm -r first second").ok();
     add_static_volumes(cluster, ["first", "second"]);
     install(cluster);
-    for accident in ["kubectl delete pv --all", "true"] {
-        let said = restore(accident);
-        assert!(said.contains("may not come from") && said.contains("EXCEPT for volume first"), "{said}");
+}
+
+#[test]
+fn the_files_that_a_static_volume_keeps_do_not_pass_for_those_of_the_backup() {
+    let cluster = &on_static_volumes("static-kept");
+    rotate(cluster);
+    let full = cluster.sh("ls kept").ok().trim().to_owned();
+    let restore = |accident: &str, what: &str| {
+        cluster.sh(&format!("kubectl delete namespace shop && {accident}")).ok();
+        let ended = cluster.stead(&format!("restore {what} -n shop 2>&1"));
+        assert_eq!(
+            cluster.kubectl("wait sts/db -n shop --for condition=RolloutComplete --timeout 90s").code,
+            0,
+            "{ended}"
+        );
+        ended
+    };
+    let named = &format!("sts/db --backup {full} --yes");
+    let archive = &format!("kept/{full}");
+    assert!(restore("true", "sts/db --yes").ok().contains("EXCEPT for volume first"));
+    has_orders_and_no_problem(cluster);
+    let ended = restore("true", named);
+    assert!(ended.code == 1 && ended.out.contains("may have changed since that backup"), "{ended}");
+    has_orders_and_no_problem(cluster);
+
+    reinstall_on_empty_directories(cluster);
+    for (accident, what) in [("kubectl delete pv --all", named), ("true", named), ("true", archive)] {
+        let ended = restore(accident, what);
+        assert!(ended.code == 1 && ended.out.contains("may not come from"), "{ended}");
         assert!(rotate(cluster).contains(&format!("{full} stays")));
         advice(cluster, "kubectl -n");
     }
-    assert!(!restore("rm first/* second/*").contains("EXCEPT"));
-    has_orders_and_no_problem(cluster);
+    assert!(cluster.stead(&format!("restore {archive} -n shop")).fails().contains("NOT restored for claim data-db-0"));
+    for what in [archive, named] {
+        assert!(!restore("rm first/* second/*", what).ok().contains("EXCEPT"));
+        has_orders_and_no_problem(cluster);
+    }
+}
+
+#[test]
+fn files_that_are_all_younger_than_the_backup_fail_its_restore() {
+    let cluster = &on_static_volumes("static-all-new");
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    cluster.stead("backup --to disk").ok();
+    cluster.stead("backup --volumes whole.tar.gz").ok();
+    // No record of a claim or a volume shows this.
+    cluster.sh("kubectl delete namespace shop && rm first/* second/* && touch first/new second/new").ok();
+    let said = cluster.stead("restore sts/db -n shop --from disk --yes").fails();
+    assert!(said.contains("may not come from"), "{said}");
+    cluster.wait("sts/db -n shop", "condition=RolloutComplete");
+    advice(cluster, "kubectl -n");
+
+    let said = cluster.sh("stead restore whole.tar.gz --data-dir again").fails();
+    assert!(said.contains("first") && said.contains("all files there are younger than the backup"), "{said}");
+}
+
+#[test]
+fn the_archives_of_earlier_claims_on_one_static_volume_stay_without_a_note_of_them() {
+    let cluster = &on_static_volumes("static-unnoted");
+    rotate(cluster);
+    rotate(cluster);
+    let full = cluster.sh("ls kept").ok().trim().to_owned();
+    for _ in 0..2 {
+        reinstall_on_empty_directories(cluster);
+        cluster.sh("echo damaged > data/archived-claims.json").ok();
+        rotate(cluster);
+        assert!(rotate(cluster).contains(&format!("{full} stays: claim")));
+    }
+    assert_eq!(cluster.sh("ls kept").ok().lines().count(), 3, "one for each installation");
 }

@@ -14,7 +14,7 @@ use stead_host::workspace::Workspace;
 use stead_io::channel::Channel;
 use stead_transfer::FailureKind;
 use stead_transfer::manifest::Manifest;
-use stead_transfer::protocol::{Fetch, Refill};
+use stead_transfer::protocol::{Answer, Fetch, Refill};
 
 use super::reservations::Reservation;
 use crate::{Server, host, refill, repository};
@@ -51,7 +51,7 @@ impl<'a> Restorer<'a> {
         }
     }
 
-    pub fn fetch(&mut self, order: Fetch) -> Result<()> {
+    pub fn fetch(&mut self, order: Fetch) -> Result<Answer> {
         let mut members = Vec::new();
         for (name, directory) in order.directories {
             host(self.server, &order.node)?.volume_path(&directory)?;
@@ -63,7 +63,9 @@ impl<'a> Restorer<'a> {
         members.extend(places.members()?);
         let task = Task::Restore { backup: order.backup, members };
         repository::run::<()>(self.server, &order.access, &task, &mut |progress| self.channel.report(progress))?;
-        places.finish()
+        let answer = if order.reports_kept { Answer::Kept(places.oldest_files.clone()) } else { Answer::Done };
+        places.finish()?;
+        Ok(answer)
     }
 
     pub fn copy(&mut self, snapshot: &Path, node: &str, directory: &str) -> Result<()> {

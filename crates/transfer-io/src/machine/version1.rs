@@ -12,7 +12,7 @@ use stead_kinds::persistentvolume::moves::Move;
 use stead_transfer::FailureKind;
 use stead_transfer::limits::FROZEN_MAX;
 use stead_transfer::protocol::moves::{Identities, MoveOrder, Step};
-use stead_transfer::protocol::{Answer, Destination, MemberCopy, Order, Selection, unexpected};
+use stead_transfer::protocol::{Answer, Destination, Fetch, MemberCopy, Order, Selection, unexpected};
 
 use super::Machine;
 use super::copies::Copier;
@@ -72,7 +72,7 @@ fn for_backup(machine: &mut Machine, order: BackupOrder) -> Result<Value> {
         BackupOrder::BackUpCluster { access, retention } => Order::BackUpCluster { access, retention },
         BackupOrder::Save { access, backup } => Order::Save { access, backup },
         BackupOrder::SaveSnapshots(order) => Order::SaveSnapshots(order),
-        BackupOrder::Fetch(order) => Order::Fetch(order),
+        BackupOrder::Fetch(order) => Order::Fetch(Fetch { reports_kept: false, ..order }),
         BackupOrder::Install { node, name } => Order::Install { node, name },
         BackupOrder::CheckRefill(order) => Order::CheckRefill(order),
         BackupOrder::Refill { refill, workspace } => Order::Refill { refill, workspace },

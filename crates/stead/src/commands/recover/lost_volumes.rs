@@ -65,6 +65,7 @@ pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Res
             node: onto.clone(),
             directories: [(member.clone(), name.clone())].into(),
             statics: Vec::new(),
+            reports_kept: false,
         };
         let mut session = Session::of_command(data_dir, onto)?;
         during("reading the backup", |watcher| session.call(Order::Fetch(fetch), watcher))?;

@@ -27,7 +27,7 @@ use super::directories::Directories;
 use super::in_place::{Filling, InPlace};
 use super::owner_status::{self, OwnerStatus};
 use super::part::Part;
-use super::{MANAGER, addresses, apart, arguments, creation, read_only};
+use super::{MANAGER, addresses, apart, arguments, creation, kept_files, read_only};
 use crate::commands::catalog::assembly::Assembly;
 use crate::commands::catalog::entry::{Entry, Holder};
 use crate::commands::catalog::{Catalog, Query, RISK_OF_UNREADABLE, RISK_TO_OTHER_REPLICAS, local, notes};
@@ -63,21 +63,20 @@ pub fn run(asked: &Restore, target: Target) -> Result<()> {
         complain!("today's files go into the undo {undo}");
     }
     let server = client.status()?.pid;
-    if let Err(error) = work.perform(client, &mut directories) {
-        if client.status().is_ok_and(|status| status.pid == server) {
-            return Err(error);
-        }
-        bail!(
+    let unrestored = match work.perform(client, &mut directories) {
+        Ok(unrestored) => unrestored,
+        Err(error) if client.status().is_ok_and(|status| status.pid == server) => return Err(error),
+        Err(_) => bail!(
             "the server has stopped during the restore, and the pods may wait for its end. Start the server with \
              `stead up{}` if it is down, and run `{}` again",
             profile::place(client.data_dir),
             command(asked, &catalog.query, None)
-        );
-    }
+        ),
+    };
     notes::spread(client, asked.credentials.as_deref())?;
     let place = profile::place(client.data_dir);
     let mut left_out = Vec::from_iter(work.claims_left_out());
-    left_out.extend(directories.kept.iter().map(|volume| format!("volume {volume} (it keeps the files that it had)")));
+    left_out.extend(directories.kept.keys().map(|volume| format!("volume {volume} (it keeps the files that it had)")));
     let left_out = left_out.join(", ");
     let exception = if left_out.is_empty() { String::new() } else { format!(", EXCEPT for {left_out}") };
     let obstacle = work.obstacle_to_pods(client)?;
@@ -96,6 +95,12 @@ pub fn run(asked: &Restore, target: Target) -> Result<()> {
     }
     if let Some(obstacle) = obstacle {
         bail!(obstacle);
+    }
+    kept_files::require_none(&unrestored, kept_files::MAY_BE_OTHER)?;
+    // Without a named moment, the latest state is wanted.
+    if asked.before.is_some() || asked.backup.is_some() {
+        let claims = kept_files::claims_of(&work.assembly.contents, &directories.kept);
+        kept_files::require_none(&claims, "may have changed since that backup")?;
     }
     Ok(())
 }
@@ -465,7 +470,8 @@ impl<'a> Work<'a> {
         }
     }
 
-    fn perform(&self, client: Client, directories: &mut Directories) -> Result<()> {
+    /// Returns [`Part::claims_with_other_data`].
+    fn perform(&self, client: Client, directories: &mut Directories) -> Result<Vec<String>> {
         let Assembly { catalog, contents, .. } = &self.assembly;
         let namespace = &catalog.query.target.namespace;
         let mut part = Part::of(
@@ -498,6 +504,7 @@ impl<'a> Work<'a> {
         for object in &self.outdated {
             object.put_back(client).context("the pods wait until this command is run again")?;
         }
+        let unrestored = part.claims_with_other_data(contents, directories)?;
         let created =
             part.create(contents, directories, namespace).inspect_err(|_| drop(directories.delete_leftovers()));
         // A set whose pods start would make the claims that it lacks, and make them empty.
@@ -508,7 +515,7 @@ impl<'a> Work<'a> {
             }
         }
         self.in_place.release(reserved)?;
-        created
+        created.map(|()| unrestored)
     }
 
     /// A backup that has outlived its namespace needs its snapshots again before claims can start from them.

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
 use stead_backup_format::archive::Contents;
 use stead_client::Client;
-use stead_control::facts::{list, volume_start};
+use stead_control::facts::list;
 use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, VOLUME};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
@@ -12,6 +12,8 @@ use stead_kinds::persistentvolume::directory::{self, DIRECTORY_MADE, EXCLUDE_FRO
 use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
 use stead_kinds::persistentvolume::{ENFORCE_SIZE, SHARED_FROM};
+use stead_kinds::persistentvolumeclaim::first_mount::{AWAITED, FIRST_MOUNT};
+use stead_kinds::statefulset::EMPTIED;
 use stead_planner::claims::Claim;
 use stead_planner::history::{History, RESTORED};
 use stead_planner::replacements::outdated_answer;
@@ -20,8 +22,8 @@ use stead_planner::start::{DATA_START, Start};
 use stead_transfer::saved::is_whole;
 pub use stead_transfer::saved::volume_key;
 
-use super::MANAGER;
 use super::directories::Directories;
+use super::{MANAGER, kept_files};
 use crate::commands::catalog::notes;
 use crate::complain;
 
@@ -167,15 +169,25 @@ pub fn create(
             let mut volume = fresh(VOLUME, old);
             put(&mut volume["metadata"], "annotations", old["metadata"].get("annotations").cloned());
             volume["spec"]["claimRef"] = reference.clone();
-            if directories.kept.contains(&*key.name)
-                && let Some(start) = doubt_of_kept_files(client.object(&key)?.as_ref(), claim)
-            {
-                // The repetition of an interrupted restore finds this volume.
-                volume["metadata"]["annotations"][DATA_START] = start.annotation();
+            let mut patch = json!({"spec": {"claimRef": reference}});
+            let is_copied = backup.manifest.find(&key.name).is_some_and(|entry| entry.member.is_some());
+            let start = if let Some(start) = kept_files::doubt(client, &directories.kept, claim)? {
                 note_kept_files(start, &mut new);
+                Some(start)
+            } else if is_copied {
+                // Its record may be that of a later claim, whose files were moved away.
+                (!directories.kept.contains_key(&*key.name)).then(|| Claim::alone(claim).start())
+            } else {
+                new["metadata"]["annotations"][FIRST_MOUNT] = json!(AWAITED);
+                None
+            };
+            // The repetition of an interrupted restore finds this on the volume.
+            if let Some(start) = start {
+                volume["metadata"]["annotations"][DATA_START] = start.annotation();
+                put(&mut volume["metadata"]["annotations"], EMPTIED, None);
+                patch["metadata"]["annotations"] = json!({DATA_START: start.annotation(), EMPTIED: null});
             }
             if !client.create_object(VOLUME, &volume, MANAGER)? {
-                let mut patch = json!({"spec": {"claimRef": reference}});
                 ["uid", "resourceVersion"].iter().for_each(|field| patch["spec"]["claimRef"][*field] = Value::Null);
                 client.patch_object(&key, &patch)?;
             }
@@ -190,17 +202,7 @@ pub fn create(
 }
 
 /// The files on a static volume may be those of a later, empty claim, and then must not pass for the backup's.
-fn doubt_of_kept_files(volume: Option<&Value>, saved: &Value) -> Option<Start> {
-    let start = volume.map_or(Start::EmptyAt(stead_io::clock::now()), volume_start::of);
-    (![Start::Settled, Claim::alone(saved).start()].contains(&start)).then_some(start)
-}
-
 fn note_kept_files(start: Start, new: &mut Value) {
-    complain!(
-        "stead: the files of claim {} may not come from the data in the backup. To get that instead, delete the claim \
-         with its workload, empty the volume's directory, and restore again",
-        new["metadata"]["name"].as_str().unwrap_or_default()
-    );
     let history = History::of(new).with(notes::change_to(Some(stead_io::clock::now()), None, start));
     for answer in outdated_answer(new, start) {
         put(&mut new["metadata"]["annotations"], answer, None);

@@ -9,11 +9,12 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use jiff::Timestamp;
 use stead_api::{Key, KindName};
 use stead_backup_format::archive::name_of;
 use stead_backup_format::manifest;
 use stead_backup_format::manifest::{Manifest, Volume};
-use stead_backup_format::static_volumes::StaticVolumes;
+use stead_backup_format::static_volumes::{Kept, KeptFiles, StaticVolumes};
 use stead_backup_restic::{Access, Member};
 use stead_client::Client;
 use stead_control::facts::list;
@@ -24,7 +25,7 @@ use stead_kinds::persistentvolume::directory::{DIRECTORY_MADE, RESTORED_FOR};
 use stead_kinds::persistentvolume::disks::{self, DISKS, Sizes};
 use stead_kinds::persistentvolume::moves::TRANSFERS;
 use stead_kinds::stead::set_backup::BackupSpec;
-use stead_transfer::protocol::{Fetch, Order};
+use stead_transfer::protocol::{Answer, Fetch, Order};
 use stead_transfer_io::session::Session;
 
 use super::MANAGER;
@@ -44,7 +45,7 @@ pub struct Directories<'a> {
     /// With the nodes that have fetched directories from a repository.
     sessions: BTreeMap<String, RefCell<Session>>,
     /// The static volumes that have files, and so get none from the backup.
-    pub kept: BTreeSet<String>,
+    pub kept: Kept,
 }
 
 pub struct Directory {
@@ -73,7 +74,7 @@ impl<'a> Directories<'a> {
         }
         nodes.sort();
         Ok(Directories {
-            kept: BTreeSet::new(),
+            kept: Kept::new(),
             client,
             namespace,
             workspace,
@@ -116,14 +117,16 @@ impl<'a> Directories<'a> {
             let volumes: Vec<&Volume> = manifest.volumes.iter().filter(is_wanted).collect();
             match &entry.holder {
                 _ if volumes.is_empty() => {}
-                Holder::Repository { access, backup } => self.download(access, &backup.id, &volumes)?,
-                archive => self.unpack(archive, volumes)?,
+                Holder::Repository { access, backup } => {
+                    self.download(access, &backup.id, entry.point.time, &volumes)?
+                }
+                archive => self.unpack(archive, entry.point.time, volumes)?,
             }
         }
         Ok(())
     }
 
-    fn unpack(&mut self, archive: &Holder, volumes: Vec<&Volume>) -> Result<()> {
+    fn unpack(&mut self, archive: &Holder, time: Timestamp, volumes: Vec<&Volume>) -> Result<()> {
         let (statics, provisioned) = volumes.into_iter().cloned().partition(|volume| volume.path.is_some());
         let mut statics = StaticVolumes::of(&Manifest::new(true, statics), crate::terminal::out::complaint);
         let mut members = statics.members()?;
@@ -132,13 +135,13 @@ impl<'a> Directories<'a> {
             members.push(Member { name: volume.member.unwrap_or_default(), path });
         }
         archive.read(members)?;
-        self.kept.append(&mut statics.kept);
+        self.kept.append(&mut statics.kept(|_| Some(time)));
         statics.finish()
     }
 
     /// Has each volume's old node read it from the repository. The volumes of a node that is gone go to one of the
     /// others, together.
-    fn download(&mut self, access: &Access, backup: &str, volumes: &[&Volume]) -> Result<()> {
+    fn download(&mut self, access: &Access, backup: &str, time: Timestamp, volumes: &[&Volume]) -> Result<()> {
         let usable = |node: Value| {
             let notes = Some(&node["metadata"]["annotations"])
                 .filter(|notes| is_ready(&node) && notes[TRANSFERS].is_string())?;
@@ -188,13 +191,19 @@ impl<'a> Directories<'a> {
                 backup: backup.into(),
                 node: node.into(),
                 directories,
+                reports_kept: !statics.is_empty(),
                 statics,
             }))?;
             self.sessions.insert(node.into(), session.into());
         }
         for (node, session) in self.sessions.iter_mut().filter(|(node, _)| busy.contains(&node.as_str())) {
-            during(&format!("reading volumes on {node}"), |watcher| session.get_mut().receive(watcher))
+            let answer = during(&format!("reading volumes on {node}"), |watcher| session.get_mut().receive(watcher))
                 .with_context(|| format!("node {node}"))?;
+            let Answer::Kept(oldest_files) = answer else { continue };
+            for (name, oldest) in oldest_files {
+                let saved = volumes.iter().copied().find(|volume| volume.name == name);
+                self.kept.insert(name, KeptFiles::of(oldest, saved, Some(time)));
+            }
         }
         Ok(())
     }

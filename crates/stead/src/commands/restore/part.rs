@@ -29,7 +29,7 @@ use super::claims::{self, Source};
 use super::creation::CREATED;
 use super::directories::Directories;
 use super::owners::Owners;
-use super::{MANAGER, accounts, addresses, apart, creation, read_only, renaming, snapshots};
+use super::{MANAGER, accounts, addresses, apart, creation, kept_files, read_only, renaming, snapshots};
 use crate::commands::backup::repository;
 use crate::commands::catalog::{Catalog, Query};
 use crate::commands::volume::copies;
@@ -88,7 +88,7 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
                 None if namespace == original => statics.place(member),
                 _ => directories.place(member).map(Some),
             })?;
-            directories.kept.append(&mut statics.kept);
+            directories.kept.append(&mut statics.kept(|_| archive.contents.manifest.time));
             (renamed(&archive.contents), Some(statics))
         }
     };
@@ -102,8 +102,10 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
     }
     directories.delete_leftovers()?;
     statics.map_or(Ok(()), StaticVolumes::finish)?;
+    let unrestored = part.claims_with_other_data(&backup, &directories)?;
     part.create(&backup, &directories, namespace).inspect_err(|_| drop(directories.delete_leftovers()))?;
     part.name_orphans();
+    kept_files::require_none(&unrestored, kept_files::MAY_BE_OTHER)?;
     ensure!(
         part.restores_anything()?,
         "nothing was restored, because nothing of this backup is missing; `stead restore ns/{original}` also replaces data"
@@ -201,6 +203,25 @@ impl<'a> Part<'a> {
             }
         }
         Ok(needed)
+    }
+
+    /// The names of the claims whose volumes keep files that may not come from those in the backup.
+    pub fn claims_with_other_data(&self, backup: &Contents, directories: &Directories) -> Result<Vec<String>> {
+        let mut names = Vec::new();
+        for (key, source) in &self.sources {
+            let saved = &self.objects[key];
+            let has_other_data = match source {
+                Ok(Source::OldVolume) => kept_files::doubt(self.client, &directories.kept, saved)?.is_some(),
+                Ok(Source::Itself) => {
+                    self.client.object(key)?.is_some_and(|live| kept_files::has_other_data(backup, saved, &live))
+                }
+                _ => false,
+            };
+            if has_other_data {
+                names.push(key.name.to_string());
+            }
+        }
+        Ok(names)
     }
 
     pub fn create(&self, backup: &Contents, directories: &Directories, namespace: &str) -> Result<()> {

@@ -216,7 +216,14 @@ impl Receiver {
         let order = match data.reader {
             Reader::Repository { access, backup } => {
                 let directories = [(data.member, volume)].into();
-                Order::Fetch(Fetch { access: *access, backup, node, directories, statics: Vec::new() })
+                Order::Fetch(Fetch {
+                    access: *access,
+                    backup,
+                    node,
+                    directories,
+                    statics: Vec::new(),
+                    reports_kept: false,
+                })
             }
             Reader::Snapshot(source) => {
                 Order::FetchSnapshot { holder: source.node, snapshot: source.directory, node, directory: volume }
