@@ -2,6 +2,7 @@
 
 use expect_test::expect;
 use stead_json::{Value, json};
+use stead_kinds::persistentvolumeclaim::first_mount::{AWAITED, FIRST_MOUNT, report};
 
 use super::lifecycle::{container, ready};
 use crate::action::{Action, Volume};
@@ -87,4 +88,36 @@ fn own_volumes_are_walked_at_each_start_only_if_the_pod_says_always() {
     let own = VolumeSource::Directory { path: "/a".into(), limit: None };
     assert_eq!(policies.map(|policy| is_always(policy, &own)), [false, true, false]);
     assert_eq!(policies.map(|policy| is_always(policy, &VolumeSource::Local(Default::default()))), [true, true, false]);
+}
+
+#[test]
+fn containers_wait_until_the_claim_knows_whether_its_volume_has_files() {
+    let mut world = ready();
+    world.shows = super::world::Shows::All;
+    let spec = json!({"hostPath": {"path": "/mnt/a"}, "claimRef": {"namespace": "ns", "name": "c", "uid": "c1"}});
+    world.put("persistentvolumes", json!({"metadata": {"name": "pv"}, "spec": spec}));
+    let mut claim = json!({"metadata": {"name": "c", "namespace": "ns", "uid": "c1", "annotations": {FIRST_MOUNT: AWAITED}},
+        "spec": {"volumeName": "pv"}, "status": {"phase": "Bound"}});
+    world.put("persistentvolumeclaims", claim.clone());
+    let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": "c"}});
+    world.is_api_down = true;
+    world.pod("p", "u1", json!({"containers": [container("main")], "volumes": [volume]}));
+    world.run(10);
+    assert!(world.log.matches(" volumes ").count() > 1, "the report is repeated: {}", world.log);
+    world.is_api_down = false;
+    world.run(10);
+    assert!(world.machine.containers.is_empty(), "{}", world.log);
+
+    let snapshot = world.store.snapshot().clone();
+    let stored = snapshot.find("persistentvolumeclaims", "ns", "c").unwrap();
+    let allows = |node, patch: &Value| crate::is_report_of_first_mount(&snapshot, stored, node, patch);
+    let mut more = report("7", false);
+    more["metadata"]["finalizers"] = Value::Null;
+    assert!(allows("n1", &report("7", true)) && allows("n1", &report("7", false)));
+    assert!(!allows("n2", &report("7", true)) && !allows("n1", &report("", true)) && !allows("n1", &more));
+
+    claim["metadata"]["annotations"] = json!({});
+    world.put("persistentvolumeclaims", claim);
+    world.run(10);
+    assert_eq!(world.machine.containers.len(), 1, "{}", world.log);
 }

@@ -34,6 +34,7 @@ fn pods_and_kubectl_reach_every_machine() {
         ("streams", streams),
         ("rights", rights),
         ("backup", backup),
+        ("first mount", first_mount),
         ("addresses", addresses),
         ("policy", policy),
     ]);
@@ -107,6 +108,25 @@ fn rights(cluster: &Cluster) {
             .contains("forbidden")
     );
     assert!(cluster.sh("stead token create --data-dir far").fails().contains("run the command there"));
+}
+
+/// A joined node may not write claims, except to report this.
+fn first_mount(cluster: &Cluster) {
+    let size = json!({"storage": "1Gi"});
+    let path = json!({"path": cluster.dir.join("static"), "type": "DirectoryOrCreate"});
+    let volume = json!({"capacity": size, "accessModes": ["ReadWriteOnce"], "hostPath": path});
+    let claim = json!({"resources": {"requests": size}, "accessModes": ["ReadWriteOnce"], "storageClassName": "",
+        "volumeName": "static"});
+    let pod = json!({"nodeName": "far", "restartPolicy": "Never",
+        "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "static"}}],
+        "containers": [{"name": "main", "image": "box:1", "command": ["touch", "/v/file"],
+            "volumeMounts": [{"name": "v", "mountPath": "/v"}]}]});
+    for (kind, spec) in [("PersistentVolume", volume), ("PersistentVolumeClaim", claim), ("Pod", pod)] {
+        cluster.apply(&json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": "static"}, "spec": spec}).to_string());
+    }
+    cluster.wait("pod/static", "jsonpath={.status.phase}=Succeeded");
+    cluster.eventually("kubectl get pvc static -o yaml | grep stead.local/data-start");
+    cluster.kubectl("delete pod/static pvc/static pv/static").ok();
 }
 
 /// A pod that is restored on another machine has an address from the range of its old one.
