@@ -360,8 +360,8 @@ fn unpack(
         let time_of = |volume: &str| Some(assembly.origins.get(volume).unwrap_or(&base).point.time);
         unpacked.note_identities(&assembly.contents, time_of);
         let statics = unpacked.fetch(&assembly, asked.machines_lost)?;
-        let completeness = kept_files::require_no_new_files(&assembly.contents, &statics.kept(time_of));
-        (statics, completeness, assembly.contents)
+        kept_files::require_no_new_files(&assembly.contents, &statics, time_of)?;
+        (statics, Ok(()), assembly.contents)
     } else {
         fs::create_dir(&record)?;
         let mut archive = Archive::open(&asked.file, Some(ALL_NAMESPACES), Some(&record))?;
@@ -373,9 +373,8 @@ fn unpack(
             None => statics.place(member),
         })?;
         guard(&record)?;
-        let kept = statics.kept(|_| archive.contents.manifest.time);
-        let completeness = archive.check_volumes().and(kept_files::require_no_new_files(&archive.contents, &kept));
-        (statics, completeness, archive.contents)
+        kept_files::require_no_new_files(&archive.contents, &statics, |_| archive.contents.manifest.time)?;
+        (statics, archive.check_volumes(), archive.contents)
     };
     ensure!(record.join(SETTINGS).exists(), "this is no archive of `stead backup`: it has no {SETTINGS}");
     objects::adapt(&record.join(exported::FILE), &unpacked.changes)?;

@@ -378,7 +378,10 @@ fn files_that_are_all_younger_than_the_backup_fail_its_restore() {
     advice(cluster, "kubectl -n");
 
     let said = cluster.sh("stead restore whole.tar.gz --data-dir again").fails();
-    assert!(said.contains("first") && said.contains("all files there are younger than the backup"), "{said}");
+    assert!(said.contains("first") && said.contains("are younger than the backup"), "{said}");
+    let touch = said.split('`').find(|text| text.starts_with("touch")).expect(&said);
+    cluster.sh(&touch.replace("FILE", "first/new second/new")).ok();
+    cluster.sh("stead restore whole.tar.gz --data-dir again && test ! -e first/orders && rm -r again").ok();
 }
 
 #[test]

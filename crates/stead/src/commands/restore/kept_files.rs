@@ -1,8 +1,9 @@
 //! Judges the files that a restore leaves on a volume. They may be a later state of the backup's data, or other data.
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
+use jiff::Timestamp;
 use stead_backup_format::archive::Contents;
-use stead_backup_format::static_volumes::Kept;
+use stead_backup_format::static_volumes::{Kept, StaticVolumes};
 use stead_client::Client;
 use stead_control::facts::volume_start;
 use stead_json::Value;
@@ -41,19 +42,25 @@ pub fn claims_of(backup: &Contents, kept: &Kept) -> Vec<String> {
     claims.map(|claim| key_of(claim).name.to_string()).collect()
 }
 
-/// For the restore of a cluster, which has no record of what has happened to the volumes since.
-pub fn require_no_new_files(backup: &Contents, kept: &Kept) -> Result<()> {
-    let all_new = kept.iter().filter(|(_, files)| files.all_new_since.is_some());
-    let paths = all_new.filter_map(|(volume, _)| backup.manifest.find(volume)?.path.as_ref());
-    let paths = Vec::from_iter(paths.map(|path| path.display().to_string()));
-    ensure!(
-        paths.is_empty(),
-        "the backup's files were NOT restored into {}: all files there are younger than the backup, so they \
-         {MAY_BE_OTHER}. If they are right, start the cluster. Otherwise move them away, and restore into an empty data \
-         directory again",
+/// Refuses the restore of a cluster, whose claims are the saved ones and so cannot be asked about other data.
+pub fn require_no_new_files(
+    backup: &Contents,
+    statics: &StaticVolumes,
+    saved_at: impl Fn(&str) -> Option<Timestamp>,
+) -> Result<()> {
+    let mut paths = Vec::new();
+    let mut times = Vec::new();
+    for (name, _) in statics.kept(&saved_at).iter().filter(|(_, files)| files.all_new_since.is_some()) {
+        paths.extend(backup.manifest.find(name).and_then(|volume| Some(volume.path.as_ref()?.display().to_string())));
+        times.extend(saved_at(name));
+    }
+    let Some(time) = times.into_iter().min() else { return Ok(()) };
+    bail!(
+        "nothing was restored, because all files in {} are younger than the backup and {MAY_BE_OTHER}. To get the \
+         backup's files, move them away. To keep them, run `touch -d {time:.0} FILE` on one file of each directory. \
+         Then run this again",
         paths.join(" and ")
-    );
-    Ok(())
+    )
 }
 
 /// Fails the restore if these claims have kept their files. `flaw` says what is wrong with those.
