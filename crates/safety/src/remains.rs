@@ -142,6 +142,8 @@ impl Search<'_> {
             is_all_retained: true,
         };
         let mut backups_of_pods = Vec::new();
+        // An archive is noted only for its claims with files, but has the others too.
+        let mut all_backups = Vec::new();
         for pod in self.pods {
             let mut of_pod: Vec<Retained> = Vec::new();
             let mut backups = Vec::new();
@@ -156,10 +158,11 @@ impl Search<'_> {
                 }
             }
             generation.retained.extend(of_pod);
-            backups_of_pods.extend(backups.into_iter().min());
+            backups_of_pods.extend(backups.iter().min().copied());
+            all_backups.append(&mut backups);
         }
         generation.last_backup = backups_of_pods.iter().min().copied();
-        let before_end = backups_of_pods.iter().filter(|saved| saved.time < generation.end).max();
+        let before_end = all_backups.iter().filter(|saved| saved.time < generation.end).max();
         generation.latest_backup = before_end.or(generation.last_backup.as_ref()).map(|saved| saved.time);
         generation.place = generation.latest_backup.and_then(|time| self.backups.places.get(&time).cloned());
         generation
@@ -370,10 +373,11 @@ impl BackupTimes {
         times
     }
 
-    /// A listed backup of the same claim goes first, because somebody may have deleted the archive.
+    /// A backup in a repository may be both noted and listed, and a restore finds the listed one by itself.
     fn add_archived(&mut self, claim: &str, archived: &ArchivedClaim) {
         let saved = SavedClaim { time: archived.time, created: Some(archived.created) };
-        if !self.times.get(claim).is_some_and(|times| times.values().any(|known| known.created == saved.created)) {
+        let is_as_late = |known: &SavedClaim| known.created == saved.created && known.time >= saved.time;
+        if !self.times.get(claim).is_some_and(|times| times.values().any(is_as_late)) {
             self.add(claim.to_owned(), saved);
             self.places.insert(saved.time, archived.place.clone());
         }

@@ -313,3 +313,19 @@ fn a_claim_lacks_the_data_that_it_had_but_not_the_nothing_from_before_it_existed
 fn a_member_that_a_scale_down_had_removed_does_not_lead_to_an_older_backup() {
     assert_eq!(after_accident(&[(100, [1, 1]), (200, [1, 999])], &[]), "200");
 }
+
+#[test]
+fn the_advice_takes_the_later_of_an_archive_and_a_listed_backup() {
+    for (archived_at, expected) in
+        [(120, "--from /a.tar --before 1970-01-01T00:02:01Z"), (80, "default --before 1970-01-01T00:01:41Z")]
+    {
+        let world = &mut world();
+        change(world, CLAIM, "data-db-1", json!({"metadata": {"creationTimestamp": at(200)}}));
+        back_up(world, "before", 100, None);
+        change(world, SET_BACKUP, "before", json!({"status": {"volumes": [{"claim": "data-db-1", "created": at(1)}]}}));
+        let archived = ArchivedClaim { created: at(1), time: at(archived_at), place: "/a.tar".into() };
+        let archived = [("default/data-db-1".into(), vec![archived])].into();
+        let text = advice(world, &Sightings { archived, ..Sightings::default() }).concat();
+        assert!(text.contains(expected), "{text}");
+    }
+}

@@ -122,7 +122,9 @@ fn first_mount(cluster: &Cluster) {
         "containers": [{"name": "main", "image": "box:1", "command": ["touch", "/v/file"],
             "volumeMounts": [{"name": "v", "mountPath": "/v"}]}]});
     for (kind, spec) in [("PersistentVolume", volume), ("PersistentVolumeClaim", claim), ("Pod", pod)] {
-        cluster.apply(&json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": "static"}, "spec": spec}).to_string());
+        cluster.apply(
+            &json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": "static"}, "spec": spec}).to_string(),
+        );
     }
     cluster.wait("pod/static", "jsonpath={.status.phase}=Succeeded");
     cluster.eventually("kubectl get pvc static -o yaml | grep stead.local/data-start");
