@@ -34,6 +34,8 @@ pub struct Question {
     /// Those that go before the remains.
     snapshots: Vec<Point>,
     has_other_replicas: bool,
+    /// Whether each of their pods also has a claim that is not in question.
+    has_sound_siblings: bool,
 }
 
 impl Question {
@@ -56,12 +58,18 @@ impl Question {
                 format!("the earlier data is in a snapshot of {time:.0}: run {commands}. Apart from that, {way_back}");
         }
         let accept = self.command_to_accept();
+        if self.has_sound_siblings {
+            way_back =
+                format!("{way_back}. Going back can also REPLACE the pod's other claims, which are not in question");
+        }
         // The other replicas may have writes that no backup has.
         if self.has_other_replicas {
             format!(
                 "if another replica has the data, let that one lead and fill the new claim, then run `{accept}` and \
                  back up; otherwise {way_back}"
             )
+        } else if self.has_sound_siblings {
+            format!("if the application keeps no data there, run `{accept}` and back up; otherwise {way_back}")
         } else {
             format!("{way_back}; if its data is right, or you meant to start over, run `{accept}` and back up")
         }
@@ -121,6 +129,7 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
                 remains,
                 snapshots,
                 has_other_replicas: has_other_replicas(&claims, application, &names),
+                has_sound_siblings: has_sound_siblings(&claims, &names),
             });
         }
     }
@@ -172,4 +181,10 @@ fn by_pod<'a>(claims: &Claims, names: &[&'a str]) -> Vec<Vec<&'a str>> {
 fn has_other_replicas(claims: &Claims, application: &Target, in_question: &[&str]) -> bool {
     let groups = BTreeSet::from_iter(in_question.iter().map(|name| &claims[*name].group));
     claims.values().any(|claim| claim.whole() == application && !claim.is_spare && !groups.contains(&claim.group))
+}
+
+fn has_sound_siblings(claims: &Claims, in_question: &[&str]) -> bool {
+    let sound = claims.iter().filter(|(name, claim)| !claim.is_spare && !in_question.contains(&name.as_str()));
+    let groups = BTreeSet::from_iter(sound.map(|(_, claim)| &claim.group));
+    in_question.iter().all(|name| groups.contains(&claims[*name].group))
 }

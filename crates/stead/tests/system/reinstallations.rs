@@ -398,3 +398,21 @@ fn the_archives_of_earlier_claims_on_one_static_volume_stay_without_a_note_of_th
     }
     assert_eq!(cluster.sh("ls kept").ok().lines().count(), 3, "one for each installation");
 }
+
+#[test]
+fn a_volume_that_is_always_empty_does_not_lead_away_from_the_adopted_data() {
+    let cluster = &sets::cluster("always-empty", 1);
+    let mut set = sets::manifest(cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(1);
+    set["spec"]["volumeClaimTemplates"].as_array_mut().unwrap().push(sets::claim("spare"));
+    sets::roll_out(cluster, &set);
+    let full = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    cluster.sh(&format!("kubectl patch $(kubectl get pv -o name) -p '{RETAIN}' && kubectl delete sts,pvc --all")).ok();
+    sets::roll_out(cluster, &set);
+    cluster.stead(&format!("volume adopt {full} --yes")).ok();
+    sets::complete(cluster, "db");
+    cluster.eventually("stead status --data-dir data | grep 'claim spare-db-0 was made anew'");
+    cluster.stead("status").says("can also REPLACE the pod's other claims");
+    cluster.sh(&advice(cluster, "kubectl")).ok();
+    cluster.stead("status --check").ok();
+}
