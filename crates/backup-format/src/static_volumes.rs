@@ -87,7 +87,9 @@ impl StaticVolumes {
                     "stead: {} has files and stays as it is; the archive has its copy in {member}",
                     path.display()
                 ));
-                self.oldest_files.insert(name_of(member).to_owned(), contents::oldest_file(&path).unwrap_or_default());
+                // With only hidden files left, its data is yet to begin.
+                let oldest = contents::oldest_file(&path).unwrap_or_else(stead_io::clock::now);
+                self.oldest_files.insert(name_of(member).to_owned(), oldest);
                 return Ok(None);
             }
             (false, true) => stead_io::tree::remove(&place)?,

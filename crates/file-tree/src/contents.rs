@@ -1,4 +1,5 @@
-//! Whether a volume has files, and since when. Empty directories and its `lost+found` do not count.
+//! Whether a volume has files, and since when. Empty directories and its `lost+found` do not count, nor do the hidden
+//! entries at its top, which `rm -r VOLUME/*` leaves.
 //!
 //! What cannot be read counts as an old file, so that nobody takes the volume for empty or new.
 
@@ -26,12 +27,12 @@ pub fn oldest_file(volume: &Path) -> Option<Timestamp> {
 }
 
 fn visit_files(volume: &Path, visit: &mut dyn FnMut(&Metadata) -> ControlFlow<()>) -> io::Result<ControlFlow<()>> {
-    let of_file_system = volume.join("lost+found");
     let mut directories = vec![volume.to_owned()];
     while let Some(directory) = directories.pop() {
-        for entry in fs::read_dir(directory)? {
+        for entry in fs::read_dir(&directory)? {
             let entry = entry?;
-            if entry.path() == of_file_system {
+            let name = entry.file_name();
+            if directory == volume && (name == "lost+found" || name.as_encoded_bytes().starts_with(b".")) {
                 continue;
             }
             let metadata = entry.metadata()?;
@@ -57,6 +58,7 @@ mod tests {
             fs::create_dir_all(volume.join(directory)).unwrap();
         }
         fs::write(volume.join("lost+found/#12"), "").unwrap();
+        fs::write(volume.join(".psql_history"), "").unwrap();
         assert!(!has_files(volume) && oldest_file(volume).is_none());
         let then = Timestamp::from_second(1000).unwrap();
         fs::write(volume.join("new"), "").unwrap();

@@ -166,7 +166,7 @@ fn empty_by_hand(cluster: &Cluster, volume: &str) {
     cluster.wait(&format!("pv/{volume}"), "jsonpath={.status.phase}=Released");
     let directory = cluster.value(&format!("pv {volume}"), "{.spec.hostPath.path}");
     assert!(directory.starts_with(cluster.dir.to_str().unwrap()), "{directory}");
-    cluster.sh(&format!("rm {directory}/* && mkdir {directory}/left-by-a-sub-path")).ok();
+    cluster.sh(&format!("rm {directory}/* && mkdir {directory}/left-by-a-sub-path && touch {directory}/.history")).ok();
 }
 
 fn reserve(cluster: &Cluster, volume: &str) {
