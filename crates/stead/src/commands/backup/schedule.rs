@@ -2,9 +2,9 @@
 //!
 //! Guarantee: the last archive with files of a volume stays for as long as newer archives have that volume empty or
 //! leave it out, and for as long as a claim that has replaced its claim may lack them. That of a deleted claim
-//! stays for four weeks, as in a repository, but for no more applications than `--keep` counts.
+//! stays for four weeks, as in a repository, within the bounds of [`Hold`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 use std::thread::sleep;
@@ -76,7 +76,7 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
     let mut has_volumes = newest.has_volumes;
     let live = live_claims(Client::new(&asked.cluster.data_dir), "").context("no older archive was removed")?;
     let mut seen_claims = BTreeSet::new();
-    let mut hold = Hold { room: keep.get(), live: &live, claims: BTreeSet::new() };
+    let mut hold = Hold::new(keep.get(), &live);
     // The clock may have been set back, so the new archive need not have the last name.
     for (age, older) in names(directory, END)?.into_iter().filter(|other| *other != name).rev().enumerate() {
         let manifest = manifest_of(&directory.join(&older)).unwrap_or_default();
@@ -85,6 +85,8 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
         // A volume that is used again keeps its name for the next claim, so later archives only seem to cover it.
         let mut last_here = last_of_earlier_claims(&directory.join(&older), &manifest, &live, &mut seen_claims);
         last_here.extend(only_here.iter().cloned());
+        last_here.sort();
+        last_here.dedup();
         let replaced = replaced_claim(&manifest, &last_here, &live);
         let deleted = deleted_claims(&manifest, &last_here, &live);
         let is_held = hold.takes(&deleted, manifest.time);
@@ -170,25 +172,39 @@ fn deleted_claims<'a>(archive: &'a Manifest, volumes: &[String], live: &Claims) 
 
 /// Chooses among the last archives of deleted claims, which it has to see from the newest to the oldest.
 struct Hold<'a> {
+    /// How many archives each claim of today holds of its predecessors.
+    keep: usize,
+    held: BTreeMap<String, usize>,
+    /// What is left of the same number for all other names together, of which there may be no end.
     room: usize,
     live: &'a Claims,
     /// The names in the held archives that no claim has today, so that nobody can be asked which data is right.
-    claims: BTreeSet<String>,
+    unused_names: BTreeSet<String>,
 }
 
-impl Hold<'_> {
+impl<'a> Hold<'a> {
+    fn new(keep: usize, live: &'a Claims) -> Hold<'a> {
+        Hold { keep, held: BTreeMap::new(), room: keep, live, unused_names: BTreeSet::new() }
+    }
+
     fn takes(&mut self, deleted: &[&str], time: Option<Timestamp>) -> bool {
+        let (used, unused): (Vec<&str>, Vec<&str>) = deleted.iter().partition(|claim| self.live.contains_key(**claim));
+        let is_recent = time.is_some_and(|time| Timestamp::now().duration_since(time) < MISSING_CLAIM_HOLD);
         // The later claim with that name may have been empty, so its archive must not push this one out.
-        if !deleted.iter().any(|claim| self.claims.contains(*claim)) {
-            let is_recent = time.is_some_and(|time| Timestamp::now().duration_since(time) < MISSING_CLAIM_HOLD);
-            if deleted.is_empty() || !is_recent || self.room == 0 {
-                return false;
-            }
+        let mut is_taken = unused.iter().any(|claim| self.unused_names.contains(*claim));
+        if !is_taken && is_recent && !unused.is_empty() && self.room > 0 {
             self.room -= 1;
+            is_taken = true;
         }
-        let unused = deleted.iter().filter(|claim| !self.live.contains_key(**claim));
-        self.claims.extend(unused.map(|claim| (*claim).to_owned()));
-        true
+        for claim in used {
+            let count = self.held.entry(claim.to_owned()).or_default();
+            *count += 1;
+            is_taken |= is_recent && *count <= self.keep;
+        }
+        if is_taken {
+            self.unused_names.extend(unused.into_iter().map(str::to_owned));
+        }
+        is_taken
     }
 }
 
@@ -224,9 +240,11 @@ mod tests {
     fn no_archive_of_a_deleted_claim_pushes_out_one_of_its_predecessor() {
         let recent = Some(Timestamp::now());
         let old = Some(Timestamp::UNIX_EPOCH);
-        let live = &Claims::from([("again".into(), Default::default())]);
-        let mut hold = Hold { room: 2, live, claims: BTreeSet::new() };
-        assert!(hold.takes(&["again"], recent) && !hold.takes(&["again"], old));
+        let live = &Claims::from(["again", "also"].map(|name| (name.into(), Default::default())));
+        let mut hold = Hold::new(1, live);
+        assert!(hold.takes(&["again"], recent) && !hold.takes(&["again"], recent));
+        assert!(hold.takes(&["also"], recent), "each application has its own room");
+        assert!(!Hold::new(1, live).takes(&["again"], old));
         assert!(!hold.takes(&[], recent) && !hold.takes(&["old"], old));
         assert!(hold.takes(&["db-0", "db-1"], recent));
         assert!(!hold.takes(&["other"], recent));
