@@ -19,7 +19,7 @@ pub fn read(data_dir: &Path) -> ArchivedClaims {
     serde_json::from_slice(&fs::read(data_dir.join(FILE)).unwrap_or_default()).unwrap_or_default()
 }
 
-/// Notes the claims of a new backup.
+/// Notes the claims of a backup, unless a later one of them is known.
 pub fn add(data_dir: &Path, claims: BTreeMap<String, ArchivedClaim>) -> Result<()> {
     change(data_dir, |all| with_claims(all, claims, NAMES_MAX))
 }
@@ -42,8 +42,12 @@ fn change(data_dir: &Path, changed: impl FnOnce(ArchivedClaims) -> ArchivedClaim
 fn with_claims(mut all: ArchivedClaims, claims: BTreeMap<String, ArchivedClaim>, names_max: usize) -> ArchivedClaims {
     for (name, claim) in claims {
         let namesakes = all.entry(name).or_default();
+        if namesakes.iter().any(|known| known.created == claim.created && known.time > claim.time) {
+            continue;
+        }
         namesakes.retain(|known| known.created != claim.created);
         namesakes.push(claim);
+        namesakes.sort_by_key(|known| known.time);
         if namesakes.len() > NAMESAKES_MAX {
             namesakes.remove(1);
         }

@@ -7,7 +7,7 @@ pub mod now;
 mod output;
 pub mod repository;
 mod schedule;
-mod unlisted;
+pub mod unlisted;
 
 use std::fs;
 use std::io::{self, BufWriter, IsTerminal, Write};

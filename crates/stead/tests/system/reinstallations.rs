@@ -395,6 +395,7 @@ fn the_archives_of_earlier_claims_on_one_static_volume_stay_without_a_note_of_th
         cluster.sh("echo damaged > data/archived-claims.json").ok();
         rotate(cluster);
         assert!(rotate(cluster).contains(&format!("{full} stays: claim")));
+        assert!(cluster.stead("status --check").out.contains(&full));
     }
     assert_eq!(cluster.sh("ls kept").ok().lines().count(), 3, "one for each installation");
 }
@@ -415,4 +416,18 @@ fn a_volume_that_is_always_empty_does_not_lead_away_from_the_adopted_data() {
     cluster.stead("status").says("can also REPLACE the pod's other claims");
     cluster.sh(&advice(cluster, "kubectl")).ok();
     cluster.stead("status --check").ok();
+}
+
+#[test]
+fn the_question_outlasts_the_loss_of_the_data_directory() {
+    let cluster = &unprotected("lost-notes");
+    rotate(cluster);
+    reinstall(cluster);
+    rotate(cluster);
+    cluster.stead("delete --yes").ok();
+    let plan = cluster.stead("recover --from ./kept --dry-run").says("if you add `--from ");
+    cluster.sh(plan.lines().last().unwrap()).ok();
+    cluster.wait("sts/db -n shop", "condition=RolloutComplete");
+    follow(cluster, &advice(cluster, "stead restore"));
+    has_orders_and_no_problem(cluster);
 }

@@ -13,10 +13,11 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use jiff::Timestamp;
 use stead_backup_format::archive::{ALL_NAMESPACES, Archive, manifest_of};
-use stead_backup_format::manifest::{Manifest, Volume};
+use stead_backup_format::manifest::Manifest;
 use stead_backup_format::schedules;
 use stead_cli::flags::Backup;
 use stead_client::Client;
+use stead_json::Value;
 use stead_planner::claims::{Claims, SavedClaim, key_of};
 use stead_planner::replacements::{in_question, is_open_alone};
 use stead_planner::retention::MISSING_CLAIM_HOLD;
@@ -79,15 +80,21 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
     let mut hold = Hold::new(keep.get(), &live);
     // The clock may have been set back, so the new archive need not have the last name.
     for (age, older) in names(directory, END)?.into_iter().filter(|other| *other != name).rev().enumerate() {
-        let manifest = manifest_of(&directory.join(&older)).unwrap_or_default();
+        let file = directory.join(&older);
+        let manifest = manifest_of(&file).unwrap_or_default();
         let mut only_here: Vec<String> =
             with_files(&manifest).filter(|volume| covered.insert(volume.clone())).collect();
         // A volume that is used again keeps its name for the next claim, so later archives only seem to cover it.
-        let mut last_here = last_of_earlier_claims(&directory.join(&older), &manifest, &live, &mut seen_claims);
-        last_here.extend(only_here.iter().cloned());
-        last_here.sort();
-        last_here.dedup();
+        let earlier = last_of_earlier_claims(&file, &manifest, &live, &mut seen_claims);
+        let last_here = Vec::from_iter(BTreeSet::from_iter(earlier.keys().chain(&only_here).cloned()));
         let replaced = replaced_claim(&manifest, &last_here, &live);
+        // The status may not know this archive, if it is of an earlier build or of a cluster that was set up anew.
+        if let Some(time) = manifest.time.filter(|_| replaced.is_some()) {
+            let created = |(volume, claim): (&String, &Value)| {
+                Some((manifest.find(volume)?.claim()?.to_owned(), stead_api::creation::of(claim)?))
+            };
+            unlisted::note_found(&asked.cluster.data_dir, &file, time, earlier.iter().filter_map(created));
+        }
         let deleted = deleted_claims(&manifest, &last_here, &live);
         let is_held = hold.takes(&deleted, manifest.time);
         only_here.retain(|volume| !has_volumes || newest.find(volume).is_some());
@@ -107,34 +114,47 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
             if let Some(claim) = deleted.first() {
                 complain!("stead: {older} is removed; it was the last with the deleted claim {claim}");
             }
-            unlisted::forget_archive(&asked.cluster.data_dir, &directory.join(&older));
+            unlisted::forget_archive(&asked.cluster.data_dir, &file);
             remove(&[older], directory);
         }
     }
     HookFailure::check(&newest)
 }
 
-/// The volumes of the archive whose claims are deleted or replaced, and in no later archive.
+/// The claims of the archive that are deleted or replaced, and in no later archive, by the names of their volumes.
 ///
 /// `seen` collects the uids of such claims. Only an archive that has some is read beyond its manifest.
-fn last_of_earlier_claims(file: &Path, archive: &Manifest, live: &Claims, seen: &mut BTreeSet<String>) -> Vec<String> {
-    let mut volumes = Vec::from_iter(with_files(archive));
-    let saved = saved_in(archive);
-    volumes.retain(|volume| {
-        let claim = archive.find(volume).and_then(Volume::claim);
-        claim.is_some_and(|name| is_deleted(archive, name, live) || live[name].lacks(saved))
-    });
-    if volumes.is_empty() {
-        return volumes;
+fn last_of_earlier_claims(
+    file: &Path,
+    archive: &Manifest,
+    live: &Claims,
+    seen: &mut BTreeSet<String>,
+) -> BTreeMap<String, Value> {
+    let mut claims = BTreeMap::new();
+    for volume in archive.volumes.iter().filter(|volume| volume.files > 0) {
+        if let Some(name) = volume.claim()
+            && (is_deleted(archive, name, live) || live[name].lacks(saved_in(archive)))
+        {
+            claims.insert(volume.name.clone(), name);
+        }
+    }
+    if claims.is_empty() {
+        return BTreeMap::new();
     }
     // An archive that cannot be read just now must not go for that reason.
-    let Ok(opened) = Archive::open(file, Some(ALL_NAMESPACES), None) else { return volumes };
-    volumes.retain(|volume| {
-        let claim = archive.find(volume).and_then(|volume| opened.contents.objects.get(&key_of(volume.claim()?)));
-        let own = claim.filter(|claim| claim["spec"]["volumeName"] == **volume);
-        own.and_then(|claim| claim["metadata"]["uid"].as_str()).is_some_and(|uid| seen.insert(uid.to_owned()))
-    });
-    volumes
+    let Ok(opened) = Archive::open(file, Some(ALL_NAMESPACES), None) else {
+        return claims.into_keys().map(|volume| (volume, Value::Null)).collect();
+    };
+    let mut last = BTreeMap::new();
+    for (volume, name) in claims {
+        if let Some(claim) = opened.contents.objects.get(&key_of(name))
+            && claim["spec"]["volumeName"] == *volume
+            && claim["metadata"]["uid"].as_str().is_some_and(|uid| seen.insert(uid.to_owned()))
+        {
+            last.insert(volume, claim.clone());
+        }
+    }
+    last
 }
 
 /// An archive of an earlier release has no time, and is older than any that has.

@@ -13,7 +13,8 @@ use stead_control::names::CLAIM;
 use stead_planner::claims::name_of;
 use stead_planner::traces::ArchivedClaim;
 
-use crate::commands::catalog::local;
+use crate::commands::catalog::entry::{Entry, Holder};
+use crate::commands::catalog::{Catalog, local};
 use crate::complain;
 
 pub fn note_archive(client: Client, manifest: &Manifest, file: &Path) {
@@ -21,6 +22,28 @@ pub fn note_archive(client: Client, manifest: &Manifest, file: &Path) {
     let path = file.canonicalize().ok().filter(|path| path.is_file() && file != Path::new("-"));
     let place = path.map_or("ARCHIVE".into(), |path| path.display().to_string());
     note(client, manifest, manifest.time.unwrap_or_else(Timestamp::now), &place);
+}
+
+/// Notes an older archive. `claims` has the creation of each, by `NAMESPACE/NAME`.
+pub fn note_found(data_dir: &Path, file: &Path, time: Timestamp, claims: impl Iterator<Item = (String, Timestamp)>) {
+    let add = || {
+        let place = quoted(&file.canonicalize()?.display().to_string());
+        let noted = claims.map(|(name, created)| (name, ArchivedClaim { created, time, place: place.clone() }));
+        archived_claims::add(data_dir, noted.collect())
+    };
+    if let Err(error) = add() {
+        complain!("stead: `stead status` may not name the earlier data in {}: {error:#}", file.display());
+    }
+}
+
+/// Notes the archives that a recovery has read, because the lost data directory had the notes of them.
+pub fn note_catalog(data_dir: &Path, catalog: &Catalog) {
+    for Entry { holder, point, .. } in &catalog.entries {
+        if let Holder::Archive(file) = holder {
+            let claims = point.held.keys().filter_map(|name| Some((name.clone(), point.claims.get(name)?.created?)));
+            note_found(data_dir, file, point.time, claims);
+        }
+    }
 }
 
 /// Call this before the archive is removed, so that no advice names it.

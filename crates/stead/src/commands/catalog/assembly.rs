@@ -148,7 +148,14 @@ impl Catalog {
             // An undo counts only by its name, so nothing goes before it.
             let is_choice = one.point.form != Form::Undo || plan.sources.is_empty();
             if is_choice && (one.why != Doubt::OfEarlierClaim || may_be_wanted(one.point)) {
-                remarks.push(one.to_string());
+                // The restored cluster does not know where its archives are.
+                let from = match &self.entry_of(one.point).holder {
+                    Holder::Archive(file) if self.query.target.is_cluster() => {
+                        format!(", if you add `--from {}`", stead_client::profile::quoted(&file.display().to_string()))
+                    }
+                    _ => String::new(),
+                };
+                remarks.push(format!("{one}{from}"));
             }
         }
         remarks.extend(plan.splits.iter().map(ToString::to_string));

@@ -19,6 +19,7 @@ use stead_serve::recovery::{survey, timeline};
 use stead_serve::store::repair::Repair;
 
 use super::{Look, lost_volumes, site};
+use crate::commands::backup::unlisted;
 use crate::commands::context;
 use crate::commands::lifecycle::restart_around;
 use crate::commands::machines;
@@ -119,6 +120,7 @@ fn restore(look: &Look, restore: &Restore) -> Result<()> {
     if look.found.is_ha {
         restart_around(dir, &["--ha=true".into()], || Ok(()))?;
     }
+    unlisted::note_catalog(dir, &look.catalog);
     context::merge(None, dir)?;
     Ok(())
 }
