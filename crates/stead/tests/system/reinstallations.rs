@@ -431,3 +431,15 @@ fn the_question_outlasts_the_loss_of_the_data_directory() {
     follow(cluster, &advice(cluster, "stead restore"));
     has_orders_and_no_problem(cluster);
 }
+
+#[test]
+fn a_recovery_does_not_pass_over_a_lost_static_directory() {
+    let cluster = &on_static_volumes("static-lost");
+    let recover = || cluster.stead("recover --yes --lost none");
+    recover().says("does not check the files on static volumes");
+    let term = json!({"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": ["node-0"]}]});
+    let patch = json!({"spec": {"nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}});
+    cluster.sh(&format!("kubectl patch pv first -p '{patch}' && rm -r first")).ok();
+    let ended = recover();
+    assert!(ended.code == 1 && ended.out.contains("is missing on node node-0"), "{ended}");
+}

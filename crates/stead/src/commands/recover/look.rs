@@ -59,6 +59,7 @@ impl Look {
             let answering = found.machines.iter().filter(|machine| machine.reach == Reach::Answers);
             let names: Vec<&str> = answering.map(|machine| machine.name.as_str()).collect();
             listed = progress::during("checking the nodes' disks", |_| find_copies(dir, &names, &mut found.volumes))?;
+            look_at_static_volumes(dir, &objects, &mut found);
             // Such a server works through the members of the others.
             if members.iter().any(|member| member.is_own && member.state == MemberState::Unreachable)
                 && let Some(why) = survey::damage_of_member(dir, &config)?
@@ -230,4 +231,23 @@ fn state_of_process(dir: &Path, config: &Config) -> Here {
 fn members_of_etcd(dir: &Path) -> Vec<Member> {
     let status = Client::new(dir).status().unwrap_or_default();
     status.etcd.unwrap_or_default().members
+}
+
+/// Only those on this machine can be seen to be missing.
+fn look_at_static_volumes(data_dir: &Path, objects: &Objects, found: &mut Findings) {
+    let own_nodes = stead_host::workspace::node_names(data_dir);
+    let mut unchecked = Vec::new();
+    for one in objects.static_volumes() {
+        let here = found.volumes.iter_mut().find(|volume| volume.name == one.name && own_nodes.contains(&volume.node));
+        match here {
+            Some(volume) if one.path.try_exists().is_ok_and(|exists| !exists) => volume.is_missing = true,
+            _ => unchecked.push(one.claim),
+        }
+    }
+    if let Some(first) = unchecked.first() {
+        found.remarks.push(format!(
+            "this does not check the files on static volumes, such as that of claim {first}; `stead restore` brings \
+             back lost ones"
+        ));
+    }
 }

@@ -1,7 +1,7 @@
 //! The objects that a recovery goes by: those of the running cluster, of a stopped server or of a backup.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -10,14 +10,14 @@ use stead_backup_format::inventory::snapshot_of;
 use stead_backup_restic::{Access, Identity};
 use stead_client::Client;
 use stead_control::facts::ordinal::ordinal_in;
-use stead_control::facts::volume::claim_of;
+use stead_control::facts::volume::{claim_of, is_bound};
 use stead_control::facts::{cluster, list};
 use stead_control::names::{CLAIM, NAMESPACE, NODE, REPOSITORY, SECRET, STATEFUL_SET, VOLUME};
 use stead_host::named_disks::inheritance::ORPHAN_INFIX;
 use stead_json::Value;
 use stead_kinds::persistentvolume::replicas::Replicas;
 use stead_kinds::persistentvolume::{SHARED_FROM, directory};
-use stead_planner::claims::{Claims, KINDS, claims_in, key_of};
+use stead_planner::claims::{Claims, KINDS, claims_in, key_of, name_of};
 use stead_planner::history::History;
 use stead_recovery::findings::{Orphan, Volume, VolumeKind};
 use stead_store::Snapshot;
@@ -31,6 +31,12 @@ use crate::commands::volume::{copies, dismiss};
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(75);
 const POLL_EVERY: Duration = Duration::from_millis(200);
+
+pub struct StaticVolume {
+    pub name: String,
+    pub claim: String,
+    pub path: PathBuf,
+}
 
 #[derive(Default)]
 pub struct Objects {
@@ -97,6 +103,19 @@ impl Objects {
     /// The volumes of claims that are on one machine's disk.
     pub fn volumes(&self) -> Vec<Volume> {
         self.snapshot.list(VOLUME, "").filter_map(|volume| self.describe(volume)).collect()
+    }
+
+    /// The bound `local` and `hostPath` volumes that Stead has not provisioned. No node reports on their directories.
+    pub fn static_volumes(&self) -> Vec<StaticVolume> {
+        let mut all = Vec::new();
+        for volume in self.snapshot.list(VOLUME, "").filter(|one| is_bound(one) && !stead_control::is_directory(one)) {
+            let spec = &volume.value()["spec"];
+            let path = spec["local"]["path"].as_str().or(spec["hostPath"]["path"].as_str());
+            if let Some((path, claim)) = path.zip(claim_of(volume)) {
+                all.push(StaticVolume { name: volume.key.name.to_string(), claim: name_of(&claim), path: path.into() });
+            }
+        }
+        all
     }
 
     fn describe(&self, volume: &Object) -> Option<Volume> {
