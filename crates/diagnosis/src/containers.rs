@@ -67,13 +67,15 @@ fn lasting_hook(cluster: &Cluster, pod: &Object, value: &Value, status: &Value) 
 
 /// Such a probe has no result, so the pod may look healthy.
 fn unusable_probe(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
-    statuses(value).find(|status| status["state"]["running"].is_object())?;
+    let running = statuses(value).filter(|status| status["state"]["running"].is_object());
+    let first_start = running.map(|status| text(&status["state"]["running"]["startedAt"])).min()?;
     let why = cluster.event(pod, |event| {
         let message = text(&event["message"]);
         event["reason"] == "Unhealthy"
             && message.contains("failed to exec in container")
             // That probe has only met the end of its container.
             && !message.contains("cannot exec in a stopped container")
+            && text(&event["lastTimestamp"]) >= first_start
             && cluster.seconds_since(&event["lastTimestamp"]) <= EVENT_GAP_SECONDS
     })?;
     advice!("has a probe that cannot run: {why}", "correct the probe's command, or use an image that has this program")

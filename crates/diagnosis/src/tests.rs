@@ -203,6 +203,11 @@ fn faults_that_only_events_show() {
         "reason: Unhealthy, message: failed to exec in container",
         "Pod has a probe that cannot run: failed to exec in container. ",
     );
+    check(
+        "running: {startedAt: '1970-01-01T00:59:30Z'}",
+        "reason: Unhealthy, message: failed to exec in container",
+        "",
+    );
     let stopped = "failed to exec in container: exec: cannot exec in a stopped container";
     check("running: {}", &format!("reason: Unhealthy, message: '{stopped}'"), "");
     check(
