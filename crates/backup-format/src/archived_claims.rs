@@ -21,6 +21,9 @@ pub fn read(data_dir: &Path) -> ArchivedClaims {
 
 /// Notes the claims of a backup, unless a later one of them is known.
 pub fn add(data_dir: &Path, claims: BTreeMap<String, ArchivedClaim>) -> Result<()> {
+    if claims.is_empty() {
+        return Ok(());
+    }
     change(data_dir, |all| with_claims(all, claims, NAMES_MAX))
 }
 

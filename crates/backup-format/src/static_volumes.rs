@@ -1,5 +1,5 @@
-//! Puts the contents of `local` and `hostPath` volumes back at their paths. A path that has files keeps them: they may be
-//! a later state of the backup's.
+//! Puts the contents of `local` and `hostPath` volumes back at their paths. A path that has files keeps them: they may
+//! be a later state of the backup's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

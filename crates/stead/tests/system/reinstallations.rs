@@ -427,6 +427,7 @@ fn the_question_outlasts_the_loss_of_the_data_directory() {
     cluster.stead("delete --yes").ok();
     let plan = cluster.stead("recover --from ./kept --dry-run").says("if you add `--from ");
     cluster.sh(plan.lines().last().unwrap()).ok();
+    crate::images::load(cluster, &crate::images::busybox("box:1"));
     cluster.wait("sts/db -n shop", "condition=RolloutComplete");
     follow(cluster, &advice(cluster, "stead restore"));
     has_orders_and_no_problem(cluster);
