@@ -75,6 +75,8 @@ pub struct Catalog {
     pub troubles: Vec<String>,
     /// Those places.
     pub unreadable: Vec<String>,
+    /// The directories of archives that were read, each with the time of its newest one.
+    pub directories: BTreeMap<PathBuf, Timestamp>,
     /// If only these places may supply the backup of the whole cluster.
     pub base_places: Option<BTreeSet<String>>,
     /// Whose backups these are.
@@ -119,8 +121,11 @@ impl Catalog {
             "there is no repository or file {place}; `kubectl get backuprepositories` lists the names, and without a \
              cluster it takes a URL such as local:/DIRECTORY or s3://BUCKET/PATH"
         );
-        self.add(entry::archives_at(path)?);
+        let archives = entry::archives_at(path)?;
+        let newest = archives.iter().map(|archive| archive.point.time).max().unwrap_or_default();
+        self.add(archives);
         if path.is_dir() {
+            self.directories.insert(std::path::absolute(path)?, newest);
             self.add_notes_in(path)?;
         }
         Ok(())
@@ -272,6 +277,9 @@ impl Catalog {
             read_or_mark(newest, &self.query)?;
         }
         let histories = self.histories();
+        // The repositories may have only the backups of an ancestor, and the archives those of today's cluster.
+        let heir = self.query.own.as_ref().filter(|own| own.ancestors.contains(&self.cluster.id));
+        let heir = heir.filter(|_| self.query.cluster.is_none());
         let target = &self.query.target;
         let mut counts = BTreeMap::<Target, usize>::new();
         let mut settled = BTreeSet::new();
@@ -290,8 +298,10 @@ impl Catalog {
             if self.query.backup.is_none() && entry.point.any_damage().is_none() {
                 entry.examine(target)?;
             }
-            let Identity { id, ancestors, .. } = &self.cluster;
-            let is_stranger = |writer: Identity| !id.is_empty() && writer.id != *id && !ancestors.contains(&writer.id);
+            let Identity { id, ancestors, .. } = heir.unwrap_or(&self.cluster);
+            let is_stranger = |writer: Identity| {
+                self.query.backup.is_none() && !id.is_empty() && writer.id != *id && !ancestors.contains(&writer.id)
+            };
             if matches!(entry.holder, Holder::Archive(_)) && entry.writer().is_some_and(is_stranger) {
                 entry.point.damage = Some("it is of another cluster".into());
             }

@@ -65,6 +65,7 @@ mod kubelet;
 mod lessons;
 mod lifecycle;
 mod losses;
+mod lost_directories;
 mod machines;
 mod manifests;
 mod manual;

@@ -8,7 +8,7 @@ use crate::replaced_claims::{RETAIN, advice, install, install_set};
 use crate::sets;
 
 /// A cluster whose set has a file `orders`, and no backup.
-fn unprotected(name: &str) -> Cluster {
+pub fn unprotected(name: &str) -> Cluster {
     let cluster = sets::cluster(name, 1);
     install(&cluster);
     cluster.kubectl("-n shop exec db-0 -- touch /data/orders").ok();
@@ -37,13 +37,13 @@ fn add_static_volumes(cluster: &Cluster, names: [&str; 2]) {
     }
 }
 
-fn rotate(cluster: &Cluster) -> String {
+pub fn rotate(cluster: &Cluster) -> String {
     // Archives are named after their second.
     cluster.eventually("! ls kept/stead-$(date -u +%Y%m%dT%H%M%SZ).tar.gz");
     cluster.stead("backup --volumes --to ./kept --keep 1 2>&1").ok()
 }
 
-fn follow(cluster: &Cluster, command: &str) {
+pub fn follow(cluster: &Cluster, command: &str) {
     cluster.sh(&format!("{command} --yes --data-dir data")).ok();
 }
 
@@ -62,7 +62,7 @@ fn is_empty_and_asked(cluster: &Cluster) {
     assert!(advice(cluster, "kubectl").contains(" pvc data-db-0 "));
 }
 
-fn has_orders_and_no_problem(cluster: &Cluster) {
+pub fn has_orders_and_no_problem(cluster: &Cluster) {
     cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/orders");
     cluster.eventually("stead status --check --data-dir data");
 }

@@ -148,7 +148,7 @@ impl Catalog {
             // An undo counts only by its name, so nothing goes before it.
             let is_choice = one.point.form != Form::Undo || plan.sources.is_empty();
             if is_choice && (one.why != Doubt::OfEarlierClaim || may_be_wanted(one.point)) {
-                // The restored cluster does not know where its archives are.
+                // The restored cluster may not know where its archives are.
                 let from = match &self.entry_of(one.point).holder {
                     Holder::Archive(file) if self.query.target.is_cluster() => {
                         format!(", if you add `--from {}`", stead_client::profile::quoted(&file.display().to_string()))

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use stead_backup_format::schedules;
 use stead_cli::flags::{Recover, Restore, Token};
 use stead_client::Client;
 use stead_io::addresses::is_local;
@@ -20,13 +21,14 @@ use stead_serve::store::repair::Repair;
 
 use super::{Look, lost_volumes, site};
 use crate::commands::backup::unlisted;
+use crate::commands::catalog::Catalog;
 use crate::commands::context;
 use crate::commands::lifecycle::restart_around;
 use crate::commands::machines;
 use crate::commands::machines::servers;
 use crate::commands::restore;
-use crate::tell;
 use crate::terminal::progress;
+use crate::{complain, tell};
 
 /// A node renews its Lease every 10 seconds. The pods of a deleted Node go 40 seconds later, which is after its fence.
 const SILENCE_MIN: Duration = Duration::from_secs(25);
@@ -121,8 +123,18 @@ fn restore(look: &Look, restore: &Restore) -> Result<()> {
         restart_around(dir, &["--ha=true".into()], || Ok(()))?;
     }
     unlisted::note_catalog(dir, &look.catalog);
+    remember_archives(dir, &look.catalog);
     context::merge(None, dir)?;
     Ok(())
+}
+
+/// A later restore would otherwise take an older backup from a repository.
+fn remember_archives(dir: &Path, catalog: &Catalog) {
+    for (directory, time) in &catalog.directories {
+        if let Err(error) = schedules::record(dir, &directory.display().to_string(), Some(*time), None) {
+            complain!("stead: restores need `--from {}` to find the archives there: {error:#}", directory.display());
+        }
+    }
 }
 
 fn drop_foreign_address(dir: &Path) -> Result<()> {
