@@ -27,6 +27,11 @@ pub fn add(data_dir: &Path, claims: BTreeMap<String, ArchivedClaim>) -> Result<(
     change(data_dir, |all| with_claims(all, claims, NAMES_MAX))
 }
 
+/// Begins the notes of a data directory that has no server yet.
+pub fn begin(data_dir: &Path, claims: BTreeMap<String, ArchivedClaim>) -> Result<()> {
+    write(data_dir, &with_claims(ArchivedClaims::new(), claims, NAMES_MAX))
+}
+
 pub fn forget(data_dir: &Path, place: &str) -> Result<()> {
     change(data_dir, |mut all| {
         all.values_mut().for_each(|namesakes| namesakes.retain(|claim| claim.place != place));
@@ -38,8 +43,11 @@ pub fn forget(data_dir: &Path, place: &str) -> Result<()> {
 fn change(data_dir: &Path, changed: impl FnOnce(ArchivedClaims) -> ArchivedClaims) -> Result<()> {
     let turn = File::create(data_dir.join(stead_client::RUN).join("archived-claims.lock"))?;
     turn.lock()?;
-    let all = changed(read(data_dir));
-    stead_io::files::write_private(&data_dir.join(FILE), &serde_json::to_vec(&all)?)
+    write(data_dir, &changed(read(data_dir)))
+}
+
+fn write(data_dir: &Path, all: &ArchivedClaims) -> Result<()> {
+    stead_io::files::write_private(&data_dir.join(FILE), &serde_json::to_vec(all)?)
 }
 
 fn with_claims(mut all: ArchivedClaims, claims: BTreeMap<String, ArchivedClaim>, names_max: usize) -> ArchivedClaims {

@@ -13,11 +13,13 @@ use stead_control::retained_backup;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::set_backup::{BackupStatus, RetainedRecord};
 use stead_planner::claims::{Claim, SavedClaim, key_of, name_of};
+use stead_planner::clusters::Identity;
 use stead_planner::history::Histories;
+use stead_planner::listing::Backup;
 use stead_planner::replacements;
 use stead_planner::start::Start;
 use stead_planner::target::Target;
-use stead_planner::traces::ArchivedClaim;
+use stead_planner::traces::{ArchivedClaim, ArchivedClaims};
 use stead_store::Snapshot;
 use stead_transfer::repository::identity;
 
@@ -370,7 +372,30 @@ impl BackupTimes {
                 times.add_archived(claim, archived);
             }
         }
+        for (repository, seen) in &sightings.repositories {
+            // An ancestor or a copy may write on, with the same claims and other data.
+            let is_related = |other: &Identity| {
+                other.id == own.id || own.ancestors.contains(&other.id) || other.ancestors.contains(&own.id)
+            };
+            for backup in seen.backups.iter().flat_map(|all| all.iter()).filter(|one| !is_related(&one.cluster)) {
+                times.add_of_other_cluster(repository, backup, &sightings.archived);
+            }
+        }
         times
+    }
+
+    /// It counts for the claims that an archive shows to be this cluster's concern, as after it was set up anew.
+    fn add_of_other_cluster(&mut self, repository: &str, backup: &Backup, archived: &ArchivedClaims) {
+        if backup.damage.is_some() || backup.cluster.id.is_empty() {
+            return;
+        }
+        for (claim, created) in &backup.claims {
+            let is_known = archived.get(claim).is_some_and(|all| all.iter().any(|one| one.created == *created));
+            if is_known {
+                self.add(claim.clone(), SavedClaim { time: backup.time, created: Some(*created) });
+                self.places.insert(backup.time, format!("{repository} --cluster {}", backup.cluster.short_id()));
+            }
+        }
     }
 
     /// A backup in a repository may be both noted and listed, and a restore finds the listed one by itself.

@@ -5,6 +5,7 @@ pub mod assembly;
 pub mod entry;
 pub mod local;
 pub mod notes;
+mod passed_by;
 mod retained;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,7 @@ use stead_planner::history::{Histories, Notes};
 use stead_planner::machines::Machines;
 use stead_planner::point::{Form, Point};
 use stead_planner::target::Target;
-use stead_planner::traces::Traces;
+use stead_planner::traces::{ArchivedClaims, Traces};
 
 use self::entry::{Entry, Holder};
 use super::backup::repository::{self, during};
@@ -87,6 +88,10 @@ pub struct Catalog {
     pub live: Claims,
     retained: retained::ByClaim,
     traces: Traces,
+    /// What the data directory has noted of archives.
+    archived: ArchivedClaims,
+    /// The backups in the same repositories that do not count.
+    of_other_clusters: Vec<Backup>,
     /// The restores that the places have noted.
     notes: Notes,
     /// A file of such notes that is damaged.
@@ -243,7 +248,9 @@ impl Catalog {
     pub fn keep_lineage(&mut self, cluster: Identity) -> Result<()> {
         self.attribute()?;
         let kept = cluster.lineage(&Vec::from_iter(self.entries.iter().filter_map(Entry::listing)));
-        self.entries.retain(|entry| entry.listing().is_none_or(|backup| kept.contains(&backup.id)));
+        let is_other = |entry: &mut Entry| entry.listing().is_some_and(|backup| !kept.contains(&backup.id));
+        let others = self.entries.extract_if(.., is_other);
+        self.of_other_clusters.extend(others.filter_map(|entry| entry.listing().cloned()));
         self.cluster = cluster;
         Ok(())
     }

@@ -151,6 +151,7 @@ pub fn from_place(asked: &Restore, chosen: Option<&Catalog>, guard: Guard) -> Re
     let (backup, completeness) =
         unpack(asked, chosen, disk.as_ref(), guard).inspect_err(|_| drop(remove_unfinished(data_dir)))?;
     let _ = fs::remove_file(data_dir.join(UNFINISHED_RESTORE));
+    super::backup::unlisted::note_origin(data_dir, &backup, &asked.file);
     backup.manifest.volumes.iter().filter(|volume| volume.is_notable()).for_each(|volume| complain!("stead: {volume}"));
     if !backup.manifest.has_volumes && backup.objects.keys().any(|key| key.kind == stead_control::names::VOLUME) {
         complain!(

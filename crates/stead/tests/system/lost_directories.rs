@@ -1,9 +1,9 @@
 //! The data directory is lost, and the backups are both in a repository and in archives.
 
 use crate::cluster::Cluster;
+use crate::images;
 use crate::reinstallations::{follow, has_orders_and_no_problem, rotate, unprotected};
 use crate::replaced_claims::{advice, install};
-use crate::{images, sets};
 
 fn add_repository(cluster: &Cluster) {
     cluster.sh("echo RESTIC_PASSWORD=secret > keys").ok();
@@ -35,4 +35,40 @@ fn a_recovered_cluster_takes_its_archives_although_only_its_predecessor_has_used
     write(cluster, "later");
     rotate(cluster);
     restore_has(cluster, "later");
+}
+
+#[test]
+fn a_plan_names_the_newer_archive_that_the_cluster_was_restored_from() {
+    let cluster = &unprotected("restored-by-hand");
+    add_repository(cluster);
+    cluster.stead("backup --to disk").ok();
+    cluster.stead("backup --volumes one.tar.gz").ok();
+    let names_it = || cluster.stead("restore sts/db -n shop --dry-run").says("one.tar.gz` takes a NEWER backup");
+    names_it();
+    cluster.stead("delete --yes").ok();
+    cluster.stead("restore one.tar.gz").ok();
+    cluster.stead("up").ok();
+    names_it();
+}
+
+#[test]
+fn a_cluster_that_is_set_up_anew_is_told_of_the_backups_of_the_old_one() {
+    let cluster = &unprotected("set-up-anew");
+    add_repository(cluster);
+    rotate(cluster);
+    write(cluster, "last");
+    cluster.stead("backup --to disk").ok();
+    cluster.stead("delete --yes").ok();
+    cluster.stead("up").ok();
+    images::load(cluster, &images::busybox("box:1"));
+    install(cluster);
+    add_repository(cluster);
+    cluster.stead("backup --to disk").ok();
+    cluster.stead("restore sts/db -n shop --dry-run").says("has started EMPTY after the last backup of cluster");
+
+    rotate(cluster);
+    cluster.eventually("stead status --data-dir data | grep -e '--from disk --cluster'");
+    follow(cluster, &advice(cluster, "stead restore"));
+    has_orders_and_no_problem(cluster);
+    cluster.kubectl("-n shop exec db-0 -- test -e /data/last").ok();
 }

@@ -5,12 +5,13 @@ use std::path::Path;
 
 use anyhow::Result;
 use jiff::Timestamp;
+use stead_backup_format::archive::Contents;
 use stead_backup_format::archived_claims;
 use stead_backup_format::manifest::Manifest;
 use stead_client::Client;
 use stead_client::profile::quoted;
 use stead_control::names::CLAIM;
-use stead_planner::claims::name_of;
+use stead_planner::claims::{key_of, name_of};
 use stead_planner::traces::ArchivedClaim;
 
 use crate::commands::catalog::entry::{Entry, Holder};
@@ -33,6 +34,23 @@ pub fn note_found(data_dir: &Path, file: &Path, time: Timestamp, claims: impl It
     };
     if let Err(error) = add() {
         complain!("stead: `stead status` may not name the earlier data in {}: {error:#}", file.display());
+    }
+}
+
+/// Notes the archive that a new data directory was restored from.
+pub fn note_origin(data_dir: &Path, backup: &Contents, file: &Path) {
+    let Some((time, path)) = backup.manifest.time.zip(file.canonicalize().ok().filter(|path| path.is_file())) else {
+        return;
+    };
+    let place = quoted(&path.display().to_string());
+    let mut claims = BTreeMap::new();
+    for name in backup.manifest.volumes.iter().filter(|volume| volume.files > 0).filter_map(|volume| volume.claim()) {
+        if let Some(created) = backup.objects.get(&key_of(name)).and_then(stead_api::creation::of) {
+            claims.insert(name.to_owned(), ArchivedClaim { created, time, place: place.clone() });
+        }
+    }
+    if let Err(error) = archived_claims::begin(data_dir, claims) {
+        complain!("stead: later restores may not name {place}: {error:#}");
     }
 }
 

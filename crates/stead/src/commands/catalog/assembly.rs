@@ -167,6 +167,7 @@ impl Catalog {
             ));
         }
         remarks.extend(self.remark_on_namesakes());
+        remarks.extend(self.remarks_on_other_backups(plan));
         for (claim, Source { point, doubt }) in &plan.sources {
             // An undo is meant to bring back what was given up.
             let is_given_up = matches!(doubt, Some(Doubt::Undone | Doubt::UndoneForPeer));

@@ -22,7 +22,7 @@ use stead_planner::claims::{Claims, KINDS, claims_in};
 use stead_planner::point::Point;
 use stead_planner::selection::{Objects, controller};
 use stead_planner::start::Start;
-use stead_planner::traces::Traces;
+use stead_planner::traces::{ArchivedClaims, Traces};
 use stead_planner::{coordination, target};
 use stead_transfer::manifest::Manifest;
 use stead_transfer::protocol::SetRecord;
@@ -76,10 +76,10 @@ pub fn live_claims(client: Client, namespace: &str) -> Result<Claims> {
 }
 
 /// The same as the status counts.
-fn traces(client: Client, namespace: &str, volumes: &Objects) -> Result<Traces> {
+fn traces(client: Client, namespace: &str, volumes: &Objects, archived: &ArchivedClaims) -> Result<Traces> {
     let mut traces = Traces::default();
-    for (name, archived) in archived_claims::read(client.data_dir) {
-        for claim in archived {
+    for (name, namesakes) in archived {
+        for claim in namesakes {
             traces.add(name.clone(), claim.time);
         }
     }
@@ -104,7 +104,8 @@ impl Catalog {
             |volume: &Value| node_of(volume).is_some_and(|node| nodes.contains_key(&Key::new(NODE, "", node)));
         let volumes = read(client, "", &[VOLUME])?;
         self.retained = retained::by_claim(volumes.values(), has_node);
-        self.traces = traces(client, namespace, &volumes)?;
+        self.archived = archived_claims::read(client.data_dir);
+        self.traces = traces(client, namespace, &volumes, &self.archived)?;
         self.traces.add_to(&mut self.live);
         let backups = read(client, namespace, &[SET_BACKUP])?;
         add_failed_drills(&backups, &mut self.entries);
