@@ -9,6 +9,7 @@ mod passed_by;
 mod retained;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow, ensure};
@@ -327,6 +328,17 @@ impl Catalog {
             }
         }
         Ok(())
+    }
+
+    /// Keeps `stead backup --keep` from removing the archives that were read, for as long as the files are open.
+    pub fn hold_archives(&self) -> Vec<File> {
+        let mut files = Vec::new();
+        for entry in self.entries.iter().filter(|entry| entry.saved.is_some()) {
+            if let Holder::Archive(path) = &entry.holder {
+                files.extend(File::open(path).ok().filter(|file| file.try_lock_shared().is_ok()));
+            }
+        }
+        files
     }
 
     /// What the planner chooses from.

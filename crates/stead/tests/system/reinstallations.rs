@@ -444,3 +444,21 @@ fn a_recovery_does_not_pass_over_a_lost_static_directory() {
     let ended = recover();
     assert!(ended.code == 1 && ended.out.contains("is missing on node node-0"), "{ended}");
 }
+
+#[test]
+fn the_archive_of_a_restore_stays_while_its_user_reads_the_plan() {
+    let cluster = &unprotected("archive-in-use");
+    rotate(cluster);
+    cluster.kubectl("-n shop exec db-0 -- rm /data/orders").ok();
+    let answer = "for _ in $(seq 900); do [ -e rotated ] && break; sleep 0.1; done; echo yes";
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            cluster.sh(&format!("({answer}) | script -qefc 'stead restore sts/db -n shop --data-dir data' plan")).ok()
+        });
+        cluster.eventually("grep 'Take these steps' plan");
+        let said = rotate(cluster);
+        cluster.sh("touch rotated").ok();
+        assert!(said.contains("a restore has it in its plan"), "{said}");
+    });
+    has_orders_and_no_problem(cluster);
+}

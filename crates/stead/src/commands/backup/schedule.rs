@@ -5,7 +5,7 @@
 //! stays for four weeks, as in a repository, within the bounds of [`Hold`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
+use std::fs::{self, File, TryLockError};
 use std::path::Path;
 use std::thread::sleep;
 use std::time::Instant;
@@ -110,6 +110,8 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
             );
         } else if is_held {
             complain!("stead: {older} stays for now: it is the last with a deleted claim {}", deleted[0]);
+        } else if File::open(&file).is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock))) {
+            complain!("stead: {older} stays for now: a restore has it in its plan");
         } else {
             if let Some(claim) = deleted.first() {
                 complain!("stead: {older} is removed; it was the last with the deleted claim {claim}");

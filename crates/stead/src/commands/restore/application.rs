@@ -43,6 +43,7 @@ pub fn run(asked: &Restore, target: Target) -> Result<()> {
     let query = Query { before, ..Query::of(asked, target.clone(), &directories.scratch()) };
     let mut catalog = backups::open(query, asked.from.as_deref())?;
     catalog.read_records()?;
+    let _archives = catalog.hold_archives();
     let shown = Work::plan(client, &catalog, asked)?;
     shown.print();
     let id = confirm::plan_id(&shown.steps);
