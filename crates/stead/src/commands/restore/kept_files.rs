@@ -20,7 +20,8 @@ pub fn doubt(client: Client, kept: &Kept, saved: &Value) -> Result<Option<Start>
     let Some(files) = kept.get(&*key.name) else { return Ok(None) };
     let recorded =
         client.object(&key)?.map_or(Start::EmptyAt(stead_io::clock::now()), |volume| volume_start::of(&volume));
-    Ok(if is_other(recorded, saved) { Some(recorded) } else { files.all_new_since.map(Start::EmptyAt) })
+    let seen = files.all_new_since.map(Start::EmptyAt);
+    Ok(is_other(recorded, saved).then_some(recorded).max(seen))
 }
 
 /// Whether a later claim has the volume of the saved one, and other data on it than the backup has.
