@@ -127,6 +127,8 @@ fn perform(asked: &Backup) -> Result<()> {
         (.., Some(directory), _) => {
             if !directory.exists() && !directory.as_os_str().as_encoded_bytes().contains(&b'/') {
                 let name = directory.to_string_lossy();
+                // Only the server knows the repositories, and a directory would hide one from now on.
+                Client::new(&asked.cluster.data_dir).status()?;
                 if let Some(meant) = super::missing::repository_like(Client::new(&asked.cluster.data_dir), &name) {
                     bail!("there is no repository {name}; did you mean {meant}? For a directory, write ./{name}");
                 }

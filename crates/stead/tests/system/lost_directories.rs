@@ -72,3 +72,12 @@ fn a_cluster_that_is_set_up_anew_is_told_of_the_backups_of_the_old_one() {
     has_orders_and_no_problem(cluster);
     cluster.kubectl("-n shop exec db-0 -- test -e /data/last").ok();
 }
+
+#[test]
+fn a_backup_while_the_cluster_is_down_does_not_hide_the_repository() {
+    let cluster = &Cluster::up("down-backup");
+    add_repository(cluster);
+    cluster.stead("down").ok();
+    assert!(cluster.stead("backup --to disk").fails().contains("no cluster runs"));
+    assert!(!cluster.dir.join("disk").exists());
+}
