@@ -17,7 +17,7 @@ use stead_store::Snapshot;
 
 /// In the data directory: the outcome for each directory of archives.
 pub const FILE: &str = "archives.json";
-const DIRECTORIES_MAX: usize = 8;
+pub const DIRECTORIES_MAX: usize = 8;
 
 pub fn all(snapshot: &Snapshot, data_dir: Option<&PathBuf>) -> Vec<Schedule> {
     let of_sets = snapshot.list(SET_BACKUP, "").filter_map(|backup| of_set(backup));

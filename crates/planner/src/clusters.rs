@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, bail};
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::listing::Backup;
@@ -62,6 +63,14 @@ impl Identity {
 pub fn newer_of_successor<'a>(backups: &'a [Backup], last: &Backup) -> Option<&'a Backup> {
     let of_successors = backups.iter().filter(|other| other.cluster.has_replaced(&last.cluster));
     of_successors.max_by_key(|backup| backup.time).filter(|backup| backup.time > last.time)
+}
+
+/// The last of the clusters that have replaced this one after its last backup, which it has written at `end`.
+pub fn last_successor<'a>(backups: &[&'a Backup], cluster: &Identity, end: Timestamp) -> Option<&'a Identity> {
+    let of_successors = Vec::from_iter(backups.iter().filter(|other| other.cluster.has_replaced(cluster)));
+    let last = &of_successors.iter().max_by_key(|backup| backup.time)?.cluster;
+    // A cluster that writes on after its successor has begun is not replaced.
+    of_successors.iter().all(|backup| backup.cluster.id != last.id || end < backup.time).then_some(last)
 }
 
 /// Keeps the backups of one cluster: the running one, else its nearest ancestor, else the only one that no other has
@@ -126,6 +135,20 @@ mod tests {
             ..Backup::default()
         });
         assert!(cluster("own", &["original"], false).lineage(&backups.each_ref()).iter().eq(["1", "3"]));
+    }
+
+    #[test]
+    fn only_an_heir_that_began_after_the_last_backup_succeeds_a_cluster() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let writers =
+            [cluster("heir", &["lost"], true), cluster("heir", &["lost"], true), cluster("drill", &["lost"], false)];
+        let mut backups = Vec::new();
+        for (second, cluster) in [10, 20, 30].into_iter().zip(writers) {
+            backups.push(Backup { cluster, time: at(second), ..Backup::default() });
+        }
+        let lost = cluster("lost", &[], false);
+        let successor = |end| last_successor(&Vec::from_iter(&backups), &lost, at(end)).map(|heir| heir.id.clone());
+        assert_eq!([successor(5), successor(15)], [Some("heir".into()), None]);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use stead_api::{Key, KindName, Object};
+use stead_json::Value;
 use stead_store::{Event, Snapshot};
 
 use super::names::NAMESPACE;
@@ -13,12 +14,19 @@ pub const ID: &str = "stead.local/cluster-id";
 pub const ANCESTORS: &str = "stead.local/restored-from";
 /// The time of the restore, until the owner takes over.
 pub const SUSPENDED_SINCE: &str = "stead.local/schedules-suspended-since";
+/// A JSON list of the directories to which `stead backup --to` has written archives, the latest first.
+pub const ARCHIVE_DIRECTORIES: &str = "stead.local/archive-directories";
 
 pub const SUSPENSION: &str =
     "suspended, because this cluster is a restored copy; if it replaces the original, run `stead repository take-over`";
 
 pub fn key() -> Key {
     Key::new(NAMESPACE, "", "kube-system")
+}
+
+pub fn archive_directories(namespace: &Value) -> Vec<String> {
+    let text = namespace["metadata"]["annotations"][ARCHIVE_DIRECTORIES].as_str().unwrap_or_default();
+    serde_json::from_str(text).unwrap_or_default()
 }
 
 /// Whether a schedule has come with a restore, so that the original cluster may still be running it.

@@ -81,3 +81,25 @@ fn a_backup_while_the_cluster_is_down_does_not_hide_the_repository() {
     assert!(cluster.stead("backup --to disk").fails().contains("no cluster runs"));
     assert!(!cluster.dir.join("disk").exists());
 }
+
+#[test]
+fn a_recovery_takes_the_newest_backup_whichever_place_it_is_given() {
+    let cluster = &unprotected("recovered-twice");
+    let recover_has = |from: &str, file: &str| {
+        cluster.stead("delete --yes").ok();
+        let said = cluster.stead(&format!("recover --from {from} --yes")).ok();
+        images::load(cluster, &images::busybox("box:1"));
+        write(cluster, "running");
+        assert_eq!(cluster.kubectl(&format!("-n shop exec db-0 -- test -e /data/{file}")).code, 0, "{said}");
+        cluster.eventually("kubectl -n shop exec db-1 -- true");
+    };
+    add_repository(cluster);
+    rotate(cluster);
+    cluster.stead("backup --to disk").ok();
+    write(cluster, "archived");
+    rotate(cluster);
+    recover_has("local:$PWD/repository --credentials keys", "archived");
+    write(cluster, "of-successor");
+    cluster.stead("backup sts/db -n shop --to disk").ok();
+    recover_has("./kept", "of-successor");
+}

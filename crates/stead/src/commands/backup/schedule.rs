@@ -72,6 +72,7 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
     remove(&names(directory, &format!("{END}.partial"))?, directory);
     let name = format!("{BEGIN}{}{END}", Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
     let newest = super::write_archive(&asked.cluster.data_dir, asked.volumes, &directory.join(&name))?;
+    unlisted::note_directory(Client::new(&asked.cluster.data_dir), directory);
     let Some(keep) = asked.keep else { return HookFailure::check(&newest) };
     let mut covered: BTreeSet<String> = with_files(&newest).collect();
     let mut has_volumes = newest.has_volumes;

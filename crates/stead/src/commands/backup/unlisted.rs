@@ -8,9 +8,12 @@ use jiff::Timestamp;
 use stead_backup_format::archive::Contents;
 use stead_backup_format::archived_claims;
 use stead_backup_format::manifest::Manifest;
+use stead_backup_format::schedules::DIRECTORIES_MAX;
 use stead_client::Client;
 use stead_client::profile::quoted;
+use stead_control::facts::cluster;
 use stead_control::names::CLAIM;
+use stead_json::json;
 use stead_planner::claims::{key_of, name_of};
 use stead_planner::traces::ArchivedClaim;
 
@@ -23,6 +26,24 @@ pub fn note_archive(client: Client, manifest: &Manifest, file: &Path) {
     let path = file.canonicalize().ok().filter(|path| path.is_file() && file != Path::new("-"));
     let place = path.map_or("ARCHIVE".into(), |path| path.display().to_string());
     note(client, manifest, manifest.time.unwrap_or_else(Timestamp::now), &place);
+}
+
+/// Notes a directory of archives among the objects, so that a recovery from another place looks there too.
+pub fn note_directory(client: Client, directory: &Path) {
+    let add = || {
+        let place = std::path::absolute(directory)?.display().to_string();
+        let mut all = cluster::archive_directories(&client.object(&cluster::key())?.unwrap_or_default());
+        if all.contains(&place) {
+            return Ok(());
+        }
+        all.insert(0, place);
+        all.truncate(DIRECTORIES_MAX);
+        let annotations = json!({cluster::ARCHIVE_DIRECTORIES: serde_json::to_string(&all)?});
+        client.patch_object(&cluster::key(), &json!({"metadata": {"annotations": annotations}}))
+    };
+    if let Err(error) = add() {
+        complain!("stead: a recovery from a repository will not look into {}: {error:#}", directory.display());
+    }
 }
 
 /// Notes an older archive. `claims` has the creation of each, by `NAMESPACE/NAME`.

@@ -6,7 +6,9 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use stead_cli::flags::Recover;
 use stead_client::Client;
+use stead_control::facts::cluster;
 use stead_planner::claims::{Claims, key_of};
+use stead_planner::clusters::last_successor;
 use stead_planner::plan::{Plan, Source, plan};
 use stead_recovery::findings::{Findings, Saved, Volume, VolumeKind};
 
@@ -43,22 +45,38 @@ pub fn open(asked: &Recover, objects: &Objects, scratch: &Path) -> Result<Catalo
     Ok(catalog)
 }
 
-/// The lost cluster may have written newer backups into other repositories, whose keys are in its Secrets.
-pub fn add_repositories_of(catalog: &mut Catalog, lost: &Objects) -> Result<()> {
+/// The lost cluster may have written newer backups into archives, and into other repositories, whose keys are in its
+/// Secrets. So may a cluster that has replaced it. Returns a remark for each directory that this machine lacks.
+pub fn add_places_of(catalog: &mut Catalog, lost: &Objects) -> Result<Vec<String>> {
     let known: BTreeSet<String> = catalog.entries.iter().map(Entry::place).collect();
     let ids = Vec::from_iter(catalog.entries.iter().filter_map(|entry| entry.repository()?.id.clone()));
     let mut others = lost.repositories.clone();
     others.retain(|access| access.id.as_ref().is_some_and(|id| !ids.contains(id)));
-    if others.is_empty() || catalog.query.backup.is_some() {
-        return Ok(());
+    let namespace = lost.snapshot.get(&cluster::key()).map(|namespace| namespace.value()).unwrap_or_default();
+    let mut directories = cluster::archive_directories(&namespace);
+    directories.retain(|directory| !catalog.directories.contains_key(Path::new(directory)));
+    let mut remarks = Vec::new();
+    if others.is_empty() && directories.is_empty() || catalog.query.backup.is_some() {
+        return Ok(remarks);
     }
+    let named_end = catalog.entries.first().map(|entry| entry.point.time).unwrap_or_default();
     catalog.add_known_places(&others);
+    for directory in directories {
+        if let Err(error) = catalog.add_place(&directory) {
+            remarks.push(format!("the archives in {directory} may be newer, but cannot be read here: {error:#}"));
+        }
+    }
     // The keys and the settings come from the place that the user has named.
     catalog.base_places = Some(known);
-    let cluster =
+    let saved =
         if catalog.cluster.id.is_empty() { lost.identity.clone().unwrap_or_default() } else { catalog.cluster.clone() };
+    let listed = Vec::from_iter(catalog.entries.iter().filter_map(Entry::listing));
+    let own_times = listed.iter().filter(|backup| backup.cluster.id == saved.id).map(|backup| backup.time);
+    let successor = last_successor(&listed, &saved, own_times.fold(named_end, Ord::max));
+    let cluster = successor.filter(|_| catalog.query.cluster.is_none()).cloned().unwrap_or(saved);
     catalog.keep_lineage(cluster)?;
-    catalog.read_records()
+    catalog.read_records()?;
+    Ok(remarks)
 }
 
 pub fn saved(entry: &Entry) -> Saved {

@@ -132,8 +132,9 @@ impl Look {
         let record = workspace.directory().join(RECORD);
         let mut catalog = backups::open(asked, &Objects::default(), &record)?;
         catalog.read_records()?;
+        let mut unread = Vec::new();
         if let Some(lost) = catalog.base().and_then(|base| Some(Objects::of_backup(&base.saved.as_ref()?.objects))) {
-            backups::add_repositories_of(&mut catalog, &lost)?;
+            unread = backups::add_places_of(&mut catalog, &lost)?;
         }
         let assembly = catalog.assemble();
         let mut found = Findings::default();
@@ -149,6 +150,7 @@ impl Look {
         found.applications = assembly.departures();
         found.risk = catalog.risk(&assembly.plan);
         found.remarks = Vec::from_iter(missing_disk);
+        found.remarks.extend(unread);
         found.remarks.extend(assembly.remarks());
         found.remarks.extend(named_disks::usable(&asked.cluster.data_dir).iter().filter_map(remark_on_volumes));
         found.remarks.extend(assembly.remark_on_unknown_nodes());
