@@ -260,7 +260,8 @@ fn follow_up(objects: &Snapshot, set: &Subject, schedule: &Object, backups: &[&O
     }
     let hazard = if spec.repository.is_some() { Hazard::LostSite } else { Hazard::Delete };
     let is_given_up = set.verdicts.iter().any(|verdict| verdict.why.ends_with(&Doubt::Undone.to_string()));
-    let has_own = backups.iter().any(|backup| Phase::of(backup) == Phase::Ready);
+    // The drill of a backup that was given up would prove nothing of today's data.
+    let has_own = backups.iter().any(|one| Phase::of(one) == Phase::Ready && !backup::is_given_up(objects, one));
     if (is_given_up || !has_own || !has_copy_against(set, hazard)) && spec.ordinal.is_none() {
         return Some(Step {
             verb: "Back up".into(),

@@ -210,6 +210,21 @@ fn the_steps_lead_to_a_proven_backup() {
 }
 
 #[test]
+fn no_step_drills_a_backup_that_was_given_up() {
+    let world = &mut world();
+    change(world, REPOSITORY, "own", json!({"spec": {"url": "s3://b"}}));
+    let schedule = set(world).steps[0].writes[0].body.clone();
+    change(world, SET_BACKUP, "db-own", schedule);
+    back_up(world, "empty", 100, None);
+    let history = json!({stead_planner::history::RESTORED: format!("{} at {}", at(50), at(150))});
+    for name in ["data-db-0", "data-db-1"] {
+        change(world, CLAIM, name, json!({"metadata": {"annotations": history}}));
+        change(world, VOLUME, name, json!({"metadata": {"annotations": {"stead.local/last-backup": at(200)}}}));
+    }
+    assert_eq!(set(world).steps[0].verb, "Back up");
+}
+
+#[test]
 fn a_failed_drill_of_an_earlier_release_lowers_the_answer() {
     let world = &mut world();
     change(world, REPOSITORY, "own", json!({"spec": {"url": "s3://b"}}));
