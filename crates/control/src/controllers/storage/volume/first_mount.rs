@@ -40,7 +40,8 @@ pub fn started_empty(mut claim: Value, now: Timestamp) -> Value {
     annotations[DATA_START] = start.annotation();
     if let Some(inherited) = own.inheritance() {
         // Objects have whole seconds, and so may this clock. The note has to follow the one that it corrects.
-        let at = now.max(inherited.at + jiff::SignedDuration::from_nanos(1));
+        let just_after = inherited.at.checked_add(jiff::SignedDuration::from_nanos(1));
+        let at = now.max(just_after.unwrap_or(inherited.at));
         let correction = Restore { start, ..Restore::new(inherited.to, at) };
         annotations[RESTORED] = json!(own.history.clone().with(correction).to_string());
     }
@@ -58,6 +59,15 @@ mod tests {
 
     fn at(second: i64) -> Timestamp {
         Timestamp::from_second(second).unwrap()
+    }
+
+    #[test]
+    fn a_tenant_may_date_a_restore_to_the_end_of_time() {
+        let history = History::default().with(Restore::new(at(90), Timestamp::MAX)).to_string();
+        let annotations = json!({RESTORED: history, FIRST_MOUNT: EMPTY});
+        let claim = json!({"metadata": {"creationTimestamp": at(100), "annotations": annotations}});
+        assert!(Claim::alone(&claim).is_heir());
+        assert!(started_empty(claim, at(100))["metadata"]["annotations"][FIRST_MOUNT].is_null());
     }
 
     #[test]
