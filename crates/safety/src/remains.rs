@@ -373,9 +373,10 @@ impl BackupTimes {
             }
         }
         for (repository, seen) in &sightings.repositories {
-            // An ancestor or a copy may write on, with the same claims and other data.
+            // An ancestor, or a copy of it or of this cluster, may write on, with the same claims and other data.
             let is_related = |other: &Identity| {
-                other.id == own.id || own.ancestors.contains(&other.id) || other.ancestors.contains(&own.id)
+                let is_in_own_line = |id: &String| *id == own.id || own.ancestors.contains(id);
+                is_in_own_line(&other.id) || other.ancestors.iter().any(is_in_own_line)
             };
             for backup in seen.backups.iter().flat_map(|all| all.iter()).filter(|one| !is_related(&one.cluster)) {
                 times.add_of_other_cluster(repository, backup, &sightings.archived);
