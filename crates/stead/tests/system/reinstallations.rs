@@ -59,7 +59,7 @@ fn back_up_empty(cluster: &Cluster) {
 #[track_caller]
 fn is_empty_and_asked(cluster: &Cluster) {
     cluster.eventually("kubectl -n shop exec db-0 -- test ! -e /data/orders");
-    assert!(advice(cluster, "kubectl").contains(" pvc data-db-0 "));
+    assert!(advice(cluster, "kubectl").contains(" pvc data-db-0 stead.local/"));
 }
 
 pub fn has_orders_and_no_problem(cluster: &Cluster) {
@@ -176,6 +176,10 @@ fn reserve(cluster: &Cluster, volume: &str) {
 #[test]
 fn a_volume_that_was_emptied_by_hand_does_not_pass_for_the_earlier_data() {
     let cluster = &unprotected("emptied-by-hand");
+    let both_are_asked = || {
+        cluster.eventually("kubectl -n shop exec db-0 -- test ! -e /data/orders");
+        assert!(advice(cluster, "kubectl").contains(" pvc data-db-0 data-db-1 stead.local/"));
+    };
     let volume = &retain(cluster);
     rotate(cluster);
     let full = cluster.sh("ls kept").ok().trim().to_owned();
@@ -183,7 +187,7 @@ fn a_volume_that_was_emptied_by_hand_does_not_pass_for_the_earlier_data() {
     reserve(cluster, volume);
     install(cluster);
     assert_eq!(&cluster.value("pvc data-db-0 -n shop", "{.spec.volumeName}"), volume);
-    is_empty_and_asked(cluster);
+    both_are_asked();
     assert!(rotate(cluster).contains(&format!("{full} stays: claim")));
     follow(cluster, &advice(cluster, "stead restore"));
     has_orders_and_no_problem(cluster);
@@ -192,7 +196,7 @@ fn a_volume_that_was_emptied_by_hand_does_not_pass_for_the_earlier_data() {
     install(cluster);
     cluster.stead(&format!("volume adopt {volume} --yes")).ok();
     cluster.eventually("kubectl -n shop exec db-0 -- test -d /data/left-by-a-sub-path");
-    is_empty_and_asked(cluster);
+    both_are_asked();
 }
 
 #[test]
