@@ -3,6 +3,7 @@
 mod groups;
 mod needs;
 mod panics;
+mod slow;
 mod suites;
 mod table;
 
@@ -32,7 +33,7 @@ pub struct Length {
     simulations: &'static [&'static str],
     /// The tests read their numbers of rounds from these.
     variables: &'static [(&'static str, &'static str)],
-    /// A long run builds the binary and the simulator again with optimisation, and adds the slow clients.
+    /// A long run builds the binary and the simulator again with optimisation, and adds the slow tests.
     is_long: bool,
 }
 
@@ -127,7 +128,8 @@ impl Run<'_> {
         let built = build::target_dir()?.join("debug");
         let binary = if is_long { build::release()? } else { built.join("static/stead") };
         let simulator = if is_long { build::tool(SIMULATOR)? } else { built.join(SIMULATOR) };
-        let suites = Suites { cargo_flags, variables: self.length.variables, binary: PublicCopy::of(&binary)? };
+        let variables = self.length.variables;
+        let suites = Suites { cargo_flags, variables, is_long, binary: PublicCopy::of(&binary)? };
         let (table, simulations) = side_by_side(|| self.tests(&suites), || self.simulations(&simulator));
         let mut table = table?;
         table.rows.push(simulations);

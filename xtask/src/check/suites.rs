@@ -6,10 +6,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 
 use super::groups::UNITS;
 use super::panics::Panics;
+use super::slow;
 use super::table::{Outcome, Row, Table};
 use crate::{cargo, packages};
 
@@ -23,6 +24,8 @@ const AS_ORDINARY_USER: &str =
 pub struct Suites<'a> {
     pub cargo_flags: &'a [&'a str],
     pub variables: &'a [(&'a str, &'a str)],
+    /// Whether the [`slow`] tests run too.
+    pub is_long: bool,
     pub binary: PublicCopy,
 }
 
@@ -88,6 +91,14 @@ impl Suites<'_> {
         ensure!(listed.status.success(), "the tests of {suite} cannot be listed");
         let listed = String::from_utf8(listed.stdout)?;
         let mut tests: Vec<&str> = listed.lines().filter_map(|line| line.strip_suffix(": test")).collect();
+        let slow = slow::of(suite);
+        if let Some(unknown) = slow.iter().find(|test| !tests.contains(test)) {
+            bail!("the list of slow tests names {suite}::{unknown}, which does not exist");
+        }
+        if !self.is_long && !slow.is_empty() {
+            println!("{} slow tests of {suite} are left to --long", slow.len());
+            tests.retain(|test| !slow.contains(test));
+        }
         tests.retain(|test| table.admit(&format!("{suite}::{test}")));
         if tests.is_empty() {
             return Ok(());
