@@ -14,6 +14,7 @@ use std::sync::OnceLock;
 const COMMAND_SECONDS_MAX: &str = "180";
 /// Clusters that tests on one machine may have at once.
 const PLACES: u16 = 64;
+const FIRST_NETWORK: u16 = 160;
 
 /// The binary under test: $STEAD_BINARY, else built as the release is, only faster.
 pub fn binary() -> &'static Path {
@@ -128,7 +129,7 @@ impl Cluster {
         let _ = fs::remove_dir_all(&dir);
         fs::create_dir_all(dir.join("bin")).expect("the temporary directory is writable");
         std::os::unix::fs::symlink(binary(), dir.join("bin/stead")).expect("a link is made");
-        Cluster { dir, api_port: 17000 + number, network: 160 + number, runner: Vec::new(), _place: place }
+        Cluster { dir, api_port: 17000 + number, network: FIRST_NETWORK + number, runner: Vec::new(), _place: place }
     }
 
     /// A running cluster.
@@ -289,15 +290,22 @@ impl Drop for Cluster {
     }
 }
 
-/// A number that no other test on this machine has now, whose port is free.
+/// A number that no other test on this machine has now, whose port and addresses are free. A run that was killed
+/// leaves the routes of its clusters.
 fn take_place() -> (File, u16) {
     for number in 0..PLACES {
         let path = std::env::temp_dir().join(format!("stead-place-{number}.lock"));
         let Ok(file) = File::create(path) else { continue };
         let is_free = || std::net::TcpListener::bind(("127.0.0.1", 17000 + number)).is_ok();
-        if file.try_lock().is_ok() && is_free() {
+        if file.try_lock().is_ok() && is_free() && !has_route(FIRST_NETWORK + number) {
             return (file, number);
         }
     }
     panic!("{PLACES} clusters of tests are running already");
+}
+
+/// Whether the machine has a route into `10.NETWORK.0.0/16`.
+fn has_route(network: u16) -> bool {
+    let routes = Command::new("ip").args(["route", "show", "root", &format!("10.{network}.0.0/16")]).output();
+    routes.is_ok_and(|routes| !routes.stdout.is_empty())
 }
