@@ -15,6 +15,8 @@ use crate::{debian, install};
 
 /// A leader's lease runs out after 20 s; the rest is for a busy machine.
 const FAILOVER_SECONDS_MAX: u64 = 90;
+/// The members make a database and copy it twice, while other tests build their images.
+const FIRST_START_SECONDS_MAX: &str = "300";
 
 const IMAGE: &str = "test/patroni:1";
 const PACKAGES: [&str; 2] = ["patroni", "postgresql"];
@@ -30,6 +32,9 @@ fn manifest() -> String {
 
 fn start(cluster: &Cluster, manifest: &str) {
     cluster.apply(manifest);
+    let wait = "kubectl wait sts/pg --for=jsonpath={.status.readyReplicas}=3 --timeout=1h";
+    // If the time runs out, the next step fails with the members' logs.
+    cluster.shell_within(FIRST_START_SECONDS_MAX, wait).output().expect("the shell starts");
     let first = replicates(cluster, 1);
     query(cluster, &first, "create table numbers (number int primary key)").ok();
     writes_on(cluster);
