@@ -358,6 +358,7 @@ fn unpack(
         objects::replace(&record.join(exported::FILE), &assembly.contents.objects)?;
         unpacked.changes.predecessor = Some(catalog.cluster.clone()).filter(|cluster| !cluster.id.is_empty());
         unpacked.changes.histories = catalog.histories();
+        unpacked.changes.known_until = assembly.known_until();
         let time_of = |volume: &str| Some(assembly.origins.get(volume).unwrap_or(&base).point.time);
         unpacked.note_identities(&assembly.contents, time_of);
         let statics = unpacked.fetch(&assembly, asked.machines_lost)?;
@@ -367,6 +368,7 @@ fn unpack(
         fs::create_dir(&record)?;
         let mut archive = Archive::open(&asked.file, Some(ALL_NAMESPACES), Some(&record))?;
         let mut statics = StaticVolumes::of(&archive.contents.manifest, crate::terminal::out::complaint);
+        unpacked.changes.known_until = archive.contents.manifest.time;
         unpacked.note_identities(&archive.contents, |_| archive.contents.manifest.time);
         archive.read_volumes(|member| match manifest::node_of(member) {
             Some(_) if name_of(member) == "lost+found" => Ok(None),

@@ -33,7 +33,7 @@ fn a_recovered_cluster_takes_its_archives_although_only_its_predecessor_has_used
     images::load(cluster, &images::busybox("box:1"));
     restore_has(cluster, "archived");
     write(cluster, "later");
-    rotate(cluster);
+    assert!(!rotate(cluster).contains("NEWER"));
     restore_has(cluster, "later");
 }
 
@@ -102,4 +102,27 @@ fn a_recovery_takes_the_newest_backup_whichever_place_it_is_given() {
     write(cluster, "of-successor");
     cluster.stead("backup sts/db -n shop --to disk").ok();
     recover_has("./kept", "of-successor");
+}
+
+#[test]
+fn an_archive_that_a_recovery_has_not_known_stays_and_is_named() {
+    for (name, backup) in [("unknown-archive", "backup"), ("unknown-archive-rebuilt", "backup sts/db -n shop")] {
+        let cluster = &unprotected(name);
+        add_repository(cluster);
+        cluster.stead(&format!("{backup} --to disk")).ok();
+        write(cluster, "archived");
+        rotate(cluster);
+        let newer = cluster.sh("ls kept").ok().trim().to_owned();
+        cluster.stead("delete --yes").ok();
+        cluster.stead("recover --from local:$PWD/repository --credentials keys --yes").ok();
+        images::load(cluster, &images::busybox("box:1"));
+        write(cluster, "running");
+        cluster.kubectl("-n shop exec db-0 -- test ! -e /data/archived").ok();
+
+        rotate(cluster);
+        let said = rotate(cluster);
+        assert!(said.contains(&format!("{newer} stays: it is NEWER than")), "{said}");
+        follow(cluster, &said.split('`').nth(1).unwrap().replace("NAMESPACE", "shop"));
+        cluster.eventually("kubectl -n shop exec db-0 -- test -e /data/archived");
+    }
 }

@@ -2,7 +2,8 @@
 //!
 //! Guarantee: the last archive with files of a volume stays for as long as newer archives have that volume empty or
 //! leave it out, and for as long as a claim that has replaced its claim may lack them. That of a deleted claim
-//! stays for four weeks, as in a repository, within the bounds of [`Hold`].
+//! stays for four weeks, as in a repository, within the bounds of [`Hold`]. The last archive of a lost cluster stays if
+//! its successor has got older data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
@@ -17,10 +18,14 @@ use stead_backup_format::manifest::Manifest;
 use stead_backup_format::schedules;
 use stead_cli::flags::Backup;
 use stead_client::Client;
+use stead_client::profile::quoted;
+use stead_control::facts::cluster;
 use stead_json::Value;
 use stead_planner::claims::{Claims, SavedClaim, key_of};
+use stead_planner::history::History;
 use stead_planner::replacements::{in_question, is_open_alone};
 use stead_planner::retention::MISSING_CLAIM_HOLD;
+use stead_transfer::repository::identity;
 
 use super::hook_failure::HookFailure;
 use super::repository::ReadOnly;
@@ -73,7 +78,9 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
     let name = format!("{BEGIN}{}{END}", Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
     let newest = super::write_archive(&asked.cluster.data_dir, asked.volumes, &directory.join(&name))?;
     unlisted::note_directory(Client::new(&asked.cluster.data_dir), directory);
+    let unrestored = unrestored_archives(Client::new(&asked.cluster.data_dir), directory);
     let Some(keep) = asked.keep else { return HookFailure::check(&newest) };
+    let unrestored = unrestored.context("no older archive was removed")?;
     let mut covered: BTreeSet<String> = with_files(&newest).collect();
     let mut has_volumes = newest.has_volumes;
     let live = live_claims(Client::new(&asked.cluster.data_dir), "").context("no older archive was removed")?;
@@ -100,7 +107,7 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
         let is_held = hold.takes(&deleted, manifest.time);
         only_here.retain(|volume| !has_volumes || newest.find(volume).is_some());
         has_volumes |= manifest.has_volumes;
-        if age + 1 < keep.get() {
+        if age + 1 < keep.get() || unrestored.contains(&older) {
             continue;
         }
         if let Some(volume) = only_here.first() {
@@ -122,6 +129,38 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
         }
     }
     HookFailure::check(&newest)
+}
+
+/// Finds and reports the last archive of each cluster that this one was restored from, if the restore took older data.
+/// A recovery does not know a directory that was first used after the backup which it reads.
+fn unrestored_archives(client: Client, directory: &Path) -> Result<Vec<String>> {
+    let history = History::of(&client.object(&cluster::key())?.unwrap_or_default());
+    let mut found = Vec::new();
+    if history.is_empty() {
+        return Ok(found);
+    }
+    let mut writers = BTreeSet::new();
+    for name in names(directory, END)?.into_iter().rev() {
+        let file = directory.join(&name);
+        let manifest = manifest_of(&file).unwrap_or_default();
+        if !manifest.has_volumes || !manifest.time.is_some_and(|time| history.gives_up(time)) {
+            continue;
+        }
+        // An archive that cannot be read just now must not go for that reason.
+        let writer = Archive::open(&file, None, None)
+            .ok()
+            .and_then(|opened| Some(identity::of(opened.contents.objects.get(&cluster::key())?).id));
+        if writer.is_none_or(|id| writers.insert(id)) {
+            let place = quoted(&std::path::absolute(&file)?.display().to_string());
+            complain!(
+                "stead: {name} stays: it is NEWER than the backup that this cluster was restored from. \
+                 `stead restore ns/NAMESPACE --from {place}` gives a namespace its data; move or delete the file when \
+                 you no longer need it"
+            );
+            found.push(name);
+        }
+    }
+    Ok(found)
 }
 
 /// The claims of the archive that are deleted or replaced, and in no later archive, by the names of their volumes.

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
+use jiff::Timestamp;
 use stead_api::Key;
 use stead_backup_format::archive::Contents;
 use stead_backup_format::manifest::{Gap, Manifest, Volume};
@@ -238,6 +239,14 @@ impl<'a> Assembly<'a> {
     /// Whether the objects become a store as they are. Otherwise they are created through the API.
     fn is_store(&self) -> bool {
         self.catalog.query.target.is_cluster() && self.base.is_some()
+    }
+
+    /// A later archive of the lost cluster has data that this restore lacks, and that its plan has not seen.
+    pub fn known_until(&self) -> Option<Timestamp> {
+        let oldest = self.plan.sources.values().map(|source| source.point.time).min();
+        let archives = self.catalog.entries.iter().filter(|entry| matches!(entry.holder, Holder::Archive(_)));
+        let last_archive = archives.map(|entry| entry.point.time).max();
+        oldest.or(self.base.map(|base| base.point.time)).max(last_archive)
     }
 
     fn is_base(&self, entry: &Entry) -> bool {

@@ -12,6 +12,7 @@ use stead_control::facts::cluster;
 use stead_control::names::REPOSITORY;
 use stead_json::json;
 use stead_kinds::stead::repository::RepositorySpec;
+use stead_planner::history::{History, RESTORED};
 use stead_recovery::findings::Here;
 use stead_recovery::plan::Wishes;
 use stead_serve::config::{Config, is_avoided, neighbours, range_of_neighbour, refused_range};
@@ -22,6 +23,7 @@ use crate::commands::backup::repository::ask_to_reopen;
 use crate::commands::catalog::Catalog;
 use crate::commands::lifecycle::restart_around;
 use crate::commands::restore::directories::Directories;
+use crate::commands::restore::objects::with_gap;
 use crate::commands::restore::part::Part;
 use crate::commands::{context, install_service, lifecycle, repository};
 use crate::complain;
@@ -71,10 +73,11 @@ pub fn rebuild(asked: &Recover, catalog: &Catalog) -> Result<()> {
     context::merge(None, dir)?;
     let lost = &catalog.cluster;
     let ancestors = [std::slice::from_ref(&lost.id), &lost.ancestors].concat().join(",");
-    let annotations = json!({cluster::ANCESTORS: ancestors, cluster::NAME: lost.name});
+    let assembly = catalog.assemble();
+    let gap = assembly.known_until().map(|time| with_gap(History::default(), time).to_string());
+    let annotations = json!({cluster::ANCESTORS: ancestors, cluster::NAME: lost.name, RESTORED: gap});
     client.patch_object(&cluster::key(), &json!({"metadata": {"annotations": annotations}}))?;
 
-    let assembly = catalog.assemble();
     let contents = &assembly.contents;
     let mut failures = Vec::new();
     if let Err(error) = add_repository(asked, &contents.objects) {

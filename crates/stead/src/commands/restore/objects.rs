@@ -8,6 +8,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use jiff::Timestamp;
 use stead_api::Key;
 use stead_control::facts::backup::MANAGED_BY;
 use stead_control::facts::cluster;
@@ -43,6 +44,8 @@ pub struct Changes {
     pub restores: BTreeMap<String, Restore>,
     /// The restores and choices between copies that are known from elsewhere than the backup.
     pub histories: Histories,
+    /// The time up to which the restore knows the lost cluster's data.
+    pub known_until: Option<Timestamp>,
     /// Whether no container of the cluster has ever run in this data directory.
     pub is_new_machine: bool,
     /// Whether the original is known to be lost, so that its schedules go on.
@@ -119,6 +122,9 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
                     value["metadata"]["annotations"][cluster::ANCESTORS] = json!(lost.ancestors.join(","));
                 }
                 renewal.apply(&mut value);
+                if let Some(time) = changes.known_until {
+                    value["metadata"]["annotations"][RESTORED] = json!(with_gap(History::of(&value), time).to_string());
+                }
                 if changes.takes_over {
                     put(&mut value["metadata"]["annotations"], cluster::SUSPENDED_SINCE, None);
                 }
@@ -224,6 +230,11 @@ fn withdraw_readiness(pod: &mut Value, joined: &BTreeSet<String>) {
             condition["status"] = json!("False");
         }
     }
+}
+
+/// A restored cluster notes on kube-system which time it lacks, so that it recognises archives of that time later.
+pub fn with_gap(history: History, known_until: Timestamp) -> History {
+    history.with(Restore::new(known_until, stead_io::clock::now()))
 }
 
 /// `None` leaves the object out.
