@@ -10,6 +10,9 @@ use std::ops::Range;
 use jiff::{SignedDuration, Timestamp};
 use stead_json::Value;
 
+/// On a claim: when its volume was found to have lost all its files. It counts as created then, because its data is
+/// that of a new claim.
+pub const MADE_ANEW: &str = "stead.local/made-anew";
 const THIRD_GROUP: Range<usize> = 14..18;
 const VERSION: char = '8';
 
@@ -22,10 +25,16 @@ pub fn date_uid(uid: &mut String, now: Timestamp) {
 pub fn of(object: &Value) -> Option<Timestamp> {
     let metadata = &object["metadata"];
     let second = metadata["creationTimestamp"].as_str()?.parse().ok()?;
-    Some(with_milliseconds(second, metadata["uid"].as_str().unwrap_or_default()))
+    Some(of_parts(second, metadata["uid"].as_str().unwrap_or_default(), metadata["annotations"][MADE_ANEW].as_str()))
 }
 
-pub(crate) fn with_milliseconds(second: Timestamp, uid: &str) -> Timestamp {
+/// A copy of an object has the annotations of its original, which are older than itself.
+pub(crate) fn of_parts(second: Timestamp, uid: &str, made_anew: Option<&str>) -> Timestamp {
+    let created = with_milliseconds(second, uid);
+    made_anew.and_then(|text| text.parse().ok()).map_or(created, |time| created.max(time))
+}
+
+fn with_milliseconds(second: Timestamp, uid: &str) -> Timestamp {
     let digits = uid.get(THIRD_GROUP).and_then(|group| group.strip_prefix(VERSION));
     let milliseconds: u16 = digits.and_then(|digits| digits.parse().ok()).unwrap_or(0);
     second.checked_add(SignedDuration::from_millis(milliseconds.into())).unwrap_or(second)

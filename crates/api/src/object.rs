@@ -116,7 +116,11 @@ impl Meta {
 
     /// See [`crate::creation`].
     pub fn created(&self) -> Option<Timestamp> {
-        Some(crate::creation::with_milliseconds(self.creation_timestamp?, &self.uid))
+        Some(crate::creation::of_parts(
+            self.creation_timestamp?,
+            &self.uid,
+            self.annotation(crate::creation::MADE_ANEW),
+        ))
     }
 
     pub fn is_deleting(&self) -> bool {

@@ -101,7 +101,11 @@ impl<'a> Cluster<'a> {
             if let Some(claim) =
                 claims.iter().find(|claim| question.claims.iter().any(|name| **name == *claim.key.name))
             {
-                let what = "was made anew, and may lack the data of a deleted claim".into();
+                let what = if question.were_found_empty {
+                    "had lost all its files, and its data was made anew".into()
+                } else {
+                    "was made anew, and may lack the data of a deleted claim".into()
+                };
                 let advice = Advice { what, next: question.next(), log: None, may_be_intended: false };
                 answer.add(self.finding(claim, advice), true);
             }

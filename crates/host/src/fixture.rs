@@ -18,6 +18,7 @@ pub fn container(pod: &str, name: &str, attempt: u32) -> ContainerSpec {
         working_dir: None,
         mounts: vec![],
         devices: vec![],
+        filled_claims: Vec::new(),
         device_requests: vec![],
         etc_hosts: None,
         security: Security::default(),

@@ -35,6 +35,7 @@ mod memory;
 mod orphans;
 mod pause;
 mod recover;
+mod seen_files;
 mod volume_disks;
 pub mod watcher;
 
@@ -211,6 +212,7 @@ impl Host {
             Action::LookAtVolumeDisks { claims } => {
                 Ok(Observation::VolumeDisks { disks: self.volume_disks(claims), named: self.named_disk_sizes() })
             }
+            Action::LookForFiles { claims } => Ok(Observation::FilesSeen(self.claims_with_files(claims))),
             Action::LookAtMemory { with_pods } => self.look_at_memory(*with_pods),
             Action::MeasurePods { pods } => Ok(Observation::PodsOnDisk(self.measure_pods(pods))),
             Action::EmptyPod { pod } => self.empty_pod(pod),

@@ -81,6 +81,8 @@ pub enum Action {
     /// Measure the disks of the volumes directory and of these claims, except for the node's own disk.
     /// Answers [`Observation::VolumeDisks`].
     LookAtVolumeDisks { claims: Vec<MountedClaim> },
+    /// Find out which of these claims have files. Answers [`Observation::FilesSeen`].
+    LookForFiles { claims: Vec<MountedClaim> },
 
     /// Create the namespaces, network, cgroup and directories of a pod. Answers [`Observation::Sandbox`].
     EnsureSandbox(Box<SandboxSpec>),
@@ -180,6 +182,12 @@ pub enum Observation {
         disks: Vec<VolumeDisk>,
         /// The named disks that are mounted.
         named: stead_kinds::persistentvolume::disks::Sizes,
+    },
+    FilesSeen(Vec<MountedClaim>),
+    /// The container was not created, because these of its `filled_claims` have no files.
+    FilesGone {
+        container: ContainerRef,
+        claims: Vec<MountedClaim>,
     },
     Memory(MemoryStats),
     /// Comes whenever it changes, once the node has had a driver.
@@ -327,6 +335,8 @@ pub enum Reason {
     VolumeResizeInfeasible,
     /// The volumes are mounted, but the driver cannot expand one while it is.
     VolumeResizeInUse,
+    /// A container waits until its claim records that it has lost its files. Set by the agent itself.
+    VolumeEmptied,
     FailedKillPod,
     /// Removing an image, a container or a directory failed. It is retried.
     FailedCleanup,
@@ -352,6 +362,7 @@ impl Reason {
             Reason::VolumeResizeFailed | Reason::VolumeResizeInfeasible | Reason::VolumeResizeInUse => {
                 "VolumeResizeFailed"
             }
+            Reason::VolumeEmptied => "ContainerCreating",
             Reason::FailedKillPod => "FailedKillPod",
             Reason::FailedCleanup => "FailedCleanup",
             Reason::ProvisioningFailed => "ProvisioningFailed",
@@ -435,6 +446,8 @@ pub struct ContainerSpec {
     pub file_values: Vec<FileValue>,
     pub working_dir: Option<String>,
     pub mounts: Vec<Mount>,
+    /// If one of these has no files, the answer is [`Observation::FilesGone`].
+    pub filled_claims: Vec<MountedClaim>,
     pub devices: Vec<Device>,
     pub device_requests: Vec<DeviceRequest>,
     /// The pod's hosts file, which its containers share. Written before the start; `None` keeps the image's file.

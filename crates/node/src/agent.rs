@@ -74,6 +74,7 @@ pub(crate) struct StatusSync {
 /// | `volume/reclaim.rs`, `volume/first_mount.rs` | the directories of provisioned volumes |
 /// | `volume/identities.rs` | which copies of volumes the machine has |
 /// | `volume/taken_over.rs` | whether the volume that a claim has taken over has files |
+/// | `volume/seen_files.rs` | whether a claim has lost all its files |
 /// | `volume/disks.rs` | the free space on the disks of volumes |
 /// | `volume/csi_status.rs` | CSINode, volumes in use, expansions |
 /// | `shutdown.rs`, `retired.rs` | a node that shuts down, and one that the cluster was started without |
@@ -474,7 +475,7 @@ impl NodeAgent {
 
     pub(crate) fn request(&mut self, pending: Pending, verb: Verb, resource: Resource, body: Value) {
         let (id, mut request) = self.new_request(verb, resource, body);
-        if matches!(pending, Pending::Reclaim(_) | Pending::Identity | Pending::FirstMount(_)) {
+        if matches!(pending, Pending::Reclaim(_) | Pending::Identity | Pending::FirstMount(_) | Pending::SeenFiles) {
             request.user = provisioner_user();
         }
         self.pending.insert(id, pending);

@@ -82,6 +82,7 @@ pub fn spec(
         },
         env: variables,
         file_values,
+        filled_claims: crate::volume::seen_files::filled_claims(pod, typed, context.snapshot, &mounts),
         mounts,
     })
 }

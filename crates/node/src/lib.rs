@@ -44,5 +44,5 @@ pub use config::{NodeConfig, Threshold, node_user};
 pub use eviction::thresholds::{EvictionHard, Resource};
 pub use volume::directory_owner::node_of_directory;
 pub use volume::reclaim::is_being_reclaimed;
-pub use volume::taken_over::is_report_of_first_mount;
+pub use volume::taken_over::is_report_of_files;
 pub use volume::{DIRECTORY_FINALIZER, DIRECTORY_PROVISIONER};

@@ -100,6 +100,7 @@ impl FakeMachine {
                 let pods = with_pods.then(|| self.memory.pods.clone().unwrap_or_default());
                 Observation::Memory(MemoryStats { pods, ..self.memory })
             }
+            Action::LookForFiles { .. } => Observation::FilesSeen(Vec::new()),
             Action::LookAtVolumeDisks { .. } => {
                 Observation::VolumeDisks { disks: self.volume_disks.clone(), named: Default::default() }
             }

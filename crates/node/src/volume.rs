@@ -19,6 +19,7 @@ mod kubelet_path;
 mod nfs;
 mod presence;
 pub mod reclaim;
+pub(crate) mod seen_files;
 pub mod taken_over;
 
 use std::collections::BTreeMap;

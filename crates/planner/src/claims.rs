@@ -43,6 +43,8 @@ pub struct Claim {
     pub of_namesakes: History,
     /// See [`Traces`](crate::traces::Traces).
     pub first_trace: Option<Timestamp>,
+    /// Whether `created` is when it had [lost its files](crate::seen_files).
+    pub was_found_empty: bool,
 }
 
 /// A claim in a backup or a snapshot.
@@ -81,8 +83,11 @@ impl SavedClaim {
 impl Claim {
     /// What its object says without those of its application.
     pub fn alone(claim: &Value) -> Claim {
+        let created = creation::of(claim);
+        let made_anew = claim["metadata"]["annotations"][creation::MADE_ANEW].as_str();
         Claim {
-            created: creation::of(claim),
+            created,
+            was_found_empty: made_anew.is_some_and(|text| text.parse().ok() == created),
             beginning: Beginning::of(claim),
             history: History::of(claim),
             ..Claim::default()

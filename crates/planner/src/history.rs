@@ -20,7 +20,8 @@ use crate::clusters::Identity;
 use crate::listing::Backup;
 use crate::start::Start;
 
-/// On a claim: its [`History`]. On a volume: the history that its claim is to get with an adoption.
+/// On a claim: its [`History`]. On a volume: the history that its claim is to get with an adoption. On
+/// kube-system: the restores of the whole cluster.
 pub const RESTORED: &str = "stead.local/restored-data";
 /// An annotation has the latest ones.
 const RESTORES_MAX: usize = 32;
@@ -186,6 +187,10 @@ impl History {
     /// The last restore, unless the other history has it too.
     pub fn last_beyond(&self, other: &History) -> Option<&Restore> {
         self.0.last().filter(|restore| !other.0.contains(restore))
+    }
+
+    pub fn last_restore(&self) -> Option<Timestamp> {
+        self.0.last().map(|restore| restore.at)
     }
 
     /// When the claim has last got data of a known time.

@@ -13,6 +13,7 @@ pub mod plan;
 pub mod point;
 pub mod replacements;
 pub mod retention;
+pub mod seen_files;
 pub mod selection;
 pub mod start;
 pub mod target;

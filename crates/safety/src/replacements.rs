@@ -30,6 +30,8 @@ pub struct Question {
     pub claims: Vec<String>,
     /// When the first of them was created.
     since: Timestamp,
+    /// Whether they have lost their files, and were not deleted.
+    pub were_found_empty: bool,
     remains: Remains,
     /// Those that go before the remains.
     snapshots: Vec<Point>,
@@ -44,6 +46,12 @@ impl Question {
         let names = self.named_claims().join(", ");
         let since = self.since;
         match self.claims.len() {
+            1 if self.were_found_empty => {
+                format!("claim {names} had lost all its files at {since:.0}, and its data was made anew")
+            }
+            _ if self.were_found_empty => {
+                format!("claims {names} had lost all their files at {since:.0}, and their data was made anew")
+            }
             1 => format!("claim {names} was made anew at {since:.0}, and may lack the data of the deleted one"),
             _ => format!("claims {names} were made anew at {since:.0}, and may lack the data of the deleted ones"),
         }
@@ -58,6 +66,12 @@ impl Question {
                 format!("the earlier data is in a snapshot of {time:.0}: run {commands}. Apart from that, {way_back}");
         }
         let accept = self.command_to_accept();
+        if self.were_found_empty {
+            way_back = format!(
+                "if the files still exist, as on a disk that was not mounted, stop the pods, put the files back, and \
+                 start the pods; otherwise {way_back}"
+            );
+        }
         if self.has_sound_siblings {
             way_back =
                 format!("{way_back}. Going back can also REPLACE the pod's other claims, which are not in question");
@@ -126,6 +140,7 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
                 application: application.clone(),
                 claims: names.iter().map(|name| key_of(name).name.to_string()).collect(),
                 since: names.iter().filter_map(|name| claims[*name].created).min().unwrap_or_default(),
+                were_found_empty: names.iter().all(|name| claims[*name].was_found_empty),
                 remains,
                 snapshots,
                 has_other_replicas: has_other_replicas(&claims, application, &names),

@@ -32,7 +32,7 @@ use stead_control::names::{SNAPSHOT_CONTENT, VOLUME};
 use stead_json::json;
 use stead_kinds::names::CLAIM;
 use stead_node::feed::{is_report_of_directory, is_report_of_identity, is_report_of_replica};
-use stead_node::is_report_of_first_mount;
+use stead_node::is_report_of_files;
 use stead_transfer_io::Route;
 
 use crate::Server;
@@ -131,15 +131,15 @@ pub(crate) async fn serve(
     }
 }
 
-/// Nodes may not write volumes. A node's report about one of its own directories or replicas, or about the first
-/// mount of a claim, is made in the provisioner's name.
+/// Nodes may not write volumes. A node's report about one of its own directories or replicas, or about the files
+/// of a claim, is made in the provisioner's name.
 pub fn lend_rights(head: &Head, request: &mut Request) {
     let is_report = || {
         let node = stead_apiserver::node_of(&request.user).filter(|_| request.verb == Verb::Patch(PatchType::Merge))?;
         let resource = request.resource().filter(|resource| resource.subresource.is_empty())?;
         if resource.group.is_empty() && resource.plural == CLAIM {
             let claim = head.store.snapshot.find(CLAIM, &resource.namespace, &resource.name)?;
-            return Some(is_report_of_first_mount(&head.store.snapshot, claim, node, &request.body));
+            return Some(is_report_of_files(&head.store.snapshot, claim, node, &request.body));
         }
         let kind = [VOLUME, SNAPSHOT_CONTENT]
             .into_iter()

@@ -128,6 +128,7 @@ fn failure_of(action: Action, now: Timestamp, rng: &mut Rng) -> Observation {
         | Action::EmptyPod { .. }
         | Action::LookAtMemory { .. }
         | Action::LookAtVolumeDisks { .. }
+        | Action::LookForFiles { .. }
         | Action::LookAtDisk => Reason::FailedCleanup,
     };
     let failure = Failure { reason, message: "the machine failed".into() };
@@ -142,6 +143,7 @@ pub fn show(action: &Action) -> String {
         Action::PullImage { image, .. } => format!("pull {image}"),
         Action::RemoveImage { image } => format!("remove image {image}"),
         Action::LookAtDisk => "look at the disk".into(),
+        Action::LookForFiles { .. } => "look for files".into(),
         Action::LookAtVolumeDisks { .. } => "look at the disks of volumes".into(),
         Action::LookAtMemory { .. } => "look at the memory".into(),
         Action::MeasurePods { pods } => format!("measure {} pods", pods.len()),
@@ -207,6 +209,8 @@ pub fn show_observation(observation: &Observation) -> String {
         | Observation::Copies(_)
         | Observation::NfsDirectoryChanged { .. }
         | Observation::DirectoryFound { .. }
+        | Observation::FilesSeen(_)
+        | Observation::FilesGone { .. }
         | Observation::Disk(_) => "image or directory".into(),
     }
 }

@@ -170,7 +170,7 @@ impl Saved {
         let key = Key::new(CLAIM, namespace, &copied.claim);
         // The objects were read a moment after the data, so the claim may be gone or another.
         let is_known = self.objects.get(&key).is_some_and(|claim| {
-            claim["metadata"]["creationTimestamp"] == json!(copied.created.map(rfc3339))
+            stead_api::creation::of(claim).map(rfc3339) == copied.created.map(rfc3339)
                 && self.objects.contains_key(&volume_key(claim))
         });
         if !is_known {

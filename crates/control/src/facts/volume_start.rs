@@ -28,7 +28,9 @@ pub fn with_start_of(mut volume: Value, claim: &Value) -> Option<Value> {
     let outlasts_claim = volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain";
     let is_evident = match own.start() {
         Start::Settled => !is_made_for_claim,
-        Start::EmptyAt(time) => is_made_for_claim && own.created == Some(time) && !outlasts_claim,
+        Start::EmptyAt(time) => {
+            is_made_for_claim && own.created == Some(time) && !outlasts_claim && !own.was_found_empty
+        }
         Start::Emptied => mark.is_some(),
     };
     let annotations = &mut volume["metadata"]["annotations"];

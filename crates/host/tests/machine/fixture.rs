@@ -248,6 +248,7 @@ pub fn container(pod: &str, name: &str, script: &str) -> ContainerSpec {
         working_dir: None,
         mounts: vec![],
         devices: vec![],
+        filled_claims: Vec::new(),
         device_requests: vec![],
         etc_hosts: Some(NodeFile::Text("127.0.0.1 localhost\n".into())),
         security: Security::default(),

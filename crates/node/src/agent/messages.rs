@@ -56,6 +56,7 @@ pub(crate) enum Pending {
     Csi,
     Expansion(PodUid),
     FirstMount(PodUid),
+    SeenFiles,
 }
 
 /// The back-off after a request that failed.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use stead_planner::seen_files::Watch;
 
 use crate::action::{
     Action, Container, ContainerRef, ContainerState, Failure, Hook, Image, Observation, ProbeKind, ProbeResult, Reason,
@@ -35,6 +36,8 @@ impl NodeAgent {
             Observation::PodRemoved { pod } => self.pod_removed(&pod),
             Observation::Container(container) => self.container_answered(now, container),
             Observation::Exited(container) => self.container_ended(now, container),
+            Observation::FilesSeen(claims) => self.report_files(&claims, Watch::ForFirstFiles),
+            Observation::FilesGone { container, claims } => self.files_are_gone(now, &container, &claims),
             Observation::Warning { container, reason, message } => {
                 self.record_pod_event(&container.pod, &Event::warning(reason, message).of(&container.name), now);
             }
@@ -179,6 +182,8 @@ impl NodeAgent {
         let Some(state) = self.state_by_container(&reference) else { return };
         state.put(container, now);
         self.record_backoff(now, &reference);
+        // A short job ends before the next regular look.
+        self.look_for_first_files(Some(&reference.pod));
     }
 
     /// Records the BackOff Event of a container that ended and has to wait before it restarts.
@@ -359,7 +364,7 @@ impl NodeAgent {
             Action::LookAtVolumeDisks { .. } => self.volume_disks.poll.answered(now),
             Action::LookAtMemory { .. } => self.memory.poll.answered(now),
             // They are measured again with the next look at the disk.
-            Action::MeasurePods { .. } => {}
+            Action::MeasurePods { .. } | Action::LookForFiles { .. } => {}
             Action::EmptyPod { pod } => self.with_pod(&pod, |state| {
                 state.in_flight.remove(&InFlight::EmptyPod);
                 state.cleanup_retry = Some(Retry::of_machine(state.cleanup_retry.as_deref(), failure, now));
@@ -434,16 +439,20 @@ impl NodeAgent {
     fn start_failed(&mut self, now: Timestamp, container: &ContainerRef, failure: Failure) {
         let text = format!("Error: {}", failure.message);
         let Some(state) = self.state_by_container(container) else { return };
-        state.in_flight.remove(&InFlight::Start(container.name.clone()));
         lose_sandbox(state, &failure);
+        self.put_off_start(container, |earlier| Retry::after(earlier, failure, now, BACKOFF_FIRST, BACKOFF_MAX));
+        self.record_pod_event(&container.pod, &Event::warning("Failed", text).of(&container.name), now);
+    }
+
+    /// `retry` gets the last failure of this container's start.
+    pub(crate) fn put_off_start(&mut self, container: &ContainerRef, retry: impl FnOnce(Option<&Retry>) -> Box<Retry>) {
+        let Some(state) = self.state_by_container(container) else { return };
+        state.in_flight.remove(&InFlight::Start(container.name.clone()));
         image::volume::forget(state, &container.name);
         let run = state.run(&container.name);
         (run.image, run.is_replaced) = (ImageWait::Unasked, false);
-        let earlier = run.failed_start.take();
-        let retry = Retry::after(earlier.as_deref(), failure, now, BACKOFF_FIRST, BACKOFF_MAX);
-        run.failed_start = Some(retry.clone());
-        run.start_retry = Some(retry);
-        self.record_pod_event(&container.pod, &Event::warning("Failed", text).of(&container.name), now);
+        run.failed_start = Some(retry(run.failed_start.as_deref()));
+        run.start_retry = run.failed_start.clone();
     }
 
     fn stop_failed(&mut self, now: Timestamp, container: &ContainerRef, failure: Failure) {

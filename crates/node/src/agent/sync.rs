@@ -281,6 +281,7 @@ impl NodeAgent {
                     self.dirty.insert(uid);
                 }
             }
+            Some(Pending::SeenFiles) => {}
             Some(Pending::FirstMount(uid)) => {
                 if let Err(status) = result {
                     self.first_mount_not_reported(now, &uid, &status);
@@ -394,6 +395,7 @@ fn issued(state: &mut PodState, action: &Action, now: Timestamp) {
         | Action::RunHook { hook: Hook::Requested, .. }
         | Action::LookAtDisk
         | Action::LookAtVolumeDisks { .. }
+        | Action::LookForFiles { .. }
         | Action::LookAtMemory { .. }
         | Action::MeasurePods { .. }
         | Action::DeleteDirectory { .. }

@@ -110,7 +110,7 @@ fn containers_wait_until_the_claim_knows_whether_its_volume_has_files() {
 
     let snapshot = world.store.snapshot().clone();
     let stored = snapshot.find("persistentvolumeclaims", "ns", "c").unwrap();
-    let allows = |node, patch: &Value| crate::is_report_of_first_mount(&snapshot, stored, node, patch);
+    let allows = |node, patch: &Value| crate::is_report_of_files(&snapshot, stored, node, patch);
     let mut more = report("7", false);
     more["metadata"]["finalizers"] = Value::Null;
     assert!(allows("n1", &report("7", true)) && allows("n1", &report("7", false)));
@@ -120,4 +120,37 @@ fn containers_wait_until_the_claim_knows_whether_its_volume_has_files() {
     world.put("persistentvolumeclaims", claim);
     world.run(10);
     assert_eq!(world.machine.containers.len(), 1, "{}", world.log);
+}
+
+#[test]
+fn a_claim_is_watched_for_the_loss_of_the_files_that_it_has_had_since_its_last_restore() {
+    use stead_planner::seen_files::{GONE, SEEN_FILES, Watch};
+
+    let mut world = ready();
+    let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": "c"}});
+    world.pod("p", "u1", json!({"containers": [container("main")], "volumes": [volume]}));
+    let [first, second] = ["2020-01-01T00:00:00Z", "2020-01-02T00:00:00Z"];
+    let restore = format!("{first} at {second}");
+    let [wish, answer, restored] =
+        ["may-start-empty", "accepted-at", "restored-data"].map(|name| format!("stead.local/{name}"));
+    for (annotations, watch, allowed) in [
+        (json!({}), Watch::ForFirstFiles, first),
+        (json!({SEEN_FILES: first}), Watch::ForLoss, GONE),
+        (json!({SEEN_FILES: first, &*restored: restore}), Watch::ForFirstFiles, second),
+        (json!({SEEN_FILES: second, &*restored: restore}), Watch::ForLoss, GONE),
+        (json!({SEEN_FILES: first, &*wish: "true", &*answer: second}), Watch::ForLoss, GONE),
+        (json!({SEEN_FILES: first, &*wish: "true"}), Watch::Off, ""),
+        (json!({SEEN_FILES: GONE}), Watch::Off, ""),
+    ] {
+        let meta = json!({"name": "c", "namespace": "ns", "creationTimestamp": first, "annotations": annotations});
+        world.put("persistentvolumeclaims", json!({"metadata": meta}));
+        let snapshot = world.store.snapshot();
+        let claim = snapshot.find("persistentvolumeclaims", "ns", "c").unwrap();
+        assert_eq!(Watch::of(claim), watch, "{annotations}");
+        for value in [first, second, GONE] {
+            let patch = json!({"metadata": {"resourceVersion": "7", "annotations": {SEEN_FILES: value}}});
+            assert_eq!(crate::is_report_of_files(snapshot, claim, "n1", &patch), value == allowed, "{annotations}");
+            assert!(!crate::is_report_of_files(snapshot, claim, "n2", &patch));
+        }
+    }
 }

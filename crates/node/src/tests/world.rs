@@ -440,6 +440,7 @@ pub fn show(action: &Action) -> String {
         Action::PullImage { image, .. } => format!("pull {image}"),
         Action::RemoveImage { image } => format!("remove image {image}"),
         Action::LookAtDisk => "look at the disk".into(),
+        Action::LookForFiles { .. } => "look for files".into(),
         Action::LookAtVolumeDisks { .. } => "look at the disks of volumes".into(),
         Action::LookAtMemory { .. } => "look at the memory".into(),
         Action::MeasurePods { pods } => format!("measure {}", pods.join(" ")),

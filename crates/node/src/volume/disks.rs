@@ -77,6 +77,7 @@ impl NodeAgent {
         }
         claims.sort_by(|a, b| a.claim.cmp(&b.claim));
         self.outputs.push(Output::Act(Action::LookAtVolumeDisks { claims }));
+        self.look_for_first_files(None);
     }
 
     pub(crate) fn named_disks_seen(&mut self, now: Timestamp, sizes: &Sizes) {

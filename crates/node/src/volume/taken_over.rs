@@ -24,13 +24,14 @@ pub(super) fn awaiting_claim(namespace: &str, volume: &core::Volume, snapshot: &
     first_mount::is_awaited(claim).then(|| claim.key.clone())
 }
 
-/// Whether a patch is only the report of a node that has a pod with this claim.
-pub fn is_report_of_first_mount(snapshot: &Snapshot, claim: &Object, node: &str, patch: &Value) -> bool {
+/// Whether a patch is only a report on the files of this claim, by a node that has a pod with it.
+pub fn is_report_of_files(snapshot: &Snapshot, claim: &Object, node: &str, patch: &Value) -> bool {
     let uses_claim = |pod: &Object| {
         stead_kinds::pod::references(&pod.view()).iter().any(|(kind, name)| *kind == CLAIM && *name == *claim.key.name)
     };
     let mut pods = snapshot.list(POD, &claim.key.namespace);
-    first_mount::is_report(claim, patch) && pods.any(|pod| pod.field("spec.nodeName") == Some(node) && uses_claim(pod))
+    let is_report = first_mount::is_report(claim, patch) || stead_planner::seen_files::is_report(claim, patch);
+    is_report && pods.any(|pod| pod.field("spec.nodeName") == Some(node) && uses_claim(pod))
 }
 
 impl NodeAgent {

@@ -37,6 +37,7 @@ mod debian;
 mod diagnosis;
 mod drills;
 mod dual_stack;
+mod emptied_volumes;
 mod empty_sources;
 mod encryption;
 mod etcd_releases;

@@ -317,7 +317,7 @@ fn a_repository_that_only_a_command_has_named_shows_the_reinstallation() {
 }
 
 /// Like [`unprotected`], on the static volumes `first` and `second`.
-fn on_static_volumes(name: &str) -> Cluster {
+pub fn on_static_volumes(name: &str) -> Cluster {
     let cluster = sets::cluster(name, 1);
     add_static_volumes(&cluster, ["first", "second"]);
     install(&cluster);

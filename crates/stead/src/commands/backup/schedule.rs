@@ -165,12 +165,12 @@ fn unrestored_archives(client: Client, directory: &Path) -> Result<Vec<String>> 
 
 /// The claims of the archive that are deleted or replaced, and in no later archive, by the names of their volumes.
 ///
-/// `seen` collects the uids of such claims. Only an archive that has some is read beyond its manifest.
+/// `seen` collects the uid and the creation of each. Only an archive that has some is read beyond its manifest.
 fn last_of_earlier_claims(
     file: &Path,
     archive: &Manifest,
     live: &Claims,
-    seen: &mut BTreeSet<String>,
+    seen: &mut BTreeSet<(String, Option<Timestamp>)>,
 ) -> BTreeMap<String, Value> {
     let mut claims = BTreeMap::new();
     for volume in archive.volumes.iter().filter(|volume| volume.files > 0) {
@@ -191,7 +191,8 @@ fn last_of_earlier_claims(
     for (volume, name) in claims {
         if let Some(claim) = opened.contents.objects.get(&key_of(name))
             && claim["spec"]["volumeName"] == *volume
-            && claim["metadata"]["uid"].as_str().is_some_and(|uid| seen.insert(uid.to_owned()))
+            && let Some(uid) = claim["metadata"]["uid"].as_str()
+            && seen.insert((uid.to_owned(), stead_api::creation::of(claim)))
         {
             last.insert(volume, claim.clone());
         }

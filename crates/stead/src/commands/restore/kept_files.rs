@@ -2,6 +2,7 @@
 
 use anyhow::{Result, bail, ensure};
 use jiff::Timestamp;
+use stead_api::creation;
 use stead_backup_format::archive::Contents;
 use stead_backup_format::static_volumes::{Kept, StaticVolumes};
 use stead_client::Client;
@@ -29,7 +30,8 @@ pub fn has_other_data(backup: &Contents, saved: &Value, live: &Value) -> bool {
     let has_files = backup.manifest.find(&volume_key(saved).name).is_some_and(|volume| volume.files > 0);
     // Only then does it show its start.
     let is_bound = live["metadata"]["annotations"][BIND_COMPLETED].is_string();
-    let is_successor = live["metadata"]["uid"] != saved["metadata"]["uid"] && volume_key(live) == volume_key(saved);
+    let is_later = live["metadata"]["uid"] != saved["metadata"]["uid"] || creation::of(live) != creation::of(saved);
+    let is_successor = is_later && volume_key(live) == volume_key(saved);
     has_files && is_bound && is_successor && is_other(Claim::alone(live).start(), saved)
 }
 

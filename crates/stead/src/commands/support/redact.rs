@@ -36,7 +36,7 @@ const FREE_MAPS: [&str; 3] = ["options", "parameters", "volumeAttributes"];
 /// Below `stead.local/`.
 const KEPT_ANNOTATIONS: &str = "address depends-on directory directory-error drbd endpoint fence follow-pod \
     grow-up-to keep-volumes last-backup lost-volume paused replicas replication replication-details server site-address \
-    accepted-at archive-directories data-start emptied first-mount may-start-empty \
+    accepted-at archive-directories data-start emptied first-mount made-anew may-start-empty seen-files \
     identity network roll-call site-range tunnel volume-copies wireguard wireguard-error";
 
 pub struct Redactor {

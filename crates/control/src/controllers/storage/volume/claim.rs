@@ -13,6 +13,7 @@ use stead_kinds::persistentvolumeclaim::first_mount::{EMPTY, FIRST_MOUNT};
 use stead_kinds::statefulset::EMPTIED;
 use stead_planner::claims::{Claim, name_of};
 use stead_planner::replacements::Beginning;
+use stead_planner::seen_files::{self, GONE, SEEN_FILES};
 use stead_planner::start::{DATA_START, Start};
 
 use super::disk_room::{self, Demand};
@@ -37,6 +38,10 @@ pub fn reconcile(view: &View, claim: &Arc<Object>) -> Plan {
     let mut plan = Plan::none();
     if claim.meta.annotation(FIRST_MOUNT) == Some(EMPTY) {
         plan.update(CLAIM, first_mount::started_empty(claim.value(), view.now));
+        return plan;
+    }
+    if claim.meta.annotation(SEEN_FILES) == Some(GONE) {
+        plan.update(CLAIM, seen_files::made_anew(claim.value(), view.now));
         return plan;
     }
     if claim.meta.is_deleting() {
