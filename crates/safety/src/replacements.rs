@@ -68,8 +68,8 @@ impl Question {
         let accept = self.command_to_accept();
         if self.were_found_empty {
             way_back = format!(
-                "if the files still exist, as on a disk that was not mounted, stop the pods, put the files back, and \
-                 start the pods; otherwise {way_back}"
+                "if the files still exist, as on a disk that was not mounted, stop the pods, move the new files away, \
+                 put the old files back, and start the pods; otherwise {way_back}"
             );
         }
         if self.has_sound_siblings {

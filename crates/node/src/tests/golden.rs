@@ -406,6 +406,7 @@ fn all_settings_of_a_container_reach_its_spec() {
                     propagation: None,
                 },
             ],
+            filled_claims: [],
             devices: [],
             device_requests: [],
             etc_hosts: Some(

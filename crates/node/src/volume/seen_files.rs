@@ -2,11 +2,8 @@
 //!
 //! Guarantee: no container starts on a claim that has lost its files until the claim has the report.
 
-use std::sync::Arc;
-
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
-use stead_api::Object;
 use stead_api::request::{PatchType, Resource, Verb};
 use stead_kinds::names::CLAIM;
 use stead_planner::claims::{key_of, name_of};
@@ -19,6 +16,10 @@ use crate::agent::NodeAgent;
 use crate::agent::messages::{Output, Pending};
 use crate::event::Event;
 use crate::pod::state::{PodState, Retry};
+
+const RETRY_FIRST: SignedDuration = SignedDuration::from_secs(1);
+/// Shorter than the time between two looks for files, because each node has other files under a `hostPath`.
+const RETRY_MAX: SignedDuration = SignedDuration::from_secs(4);
 
 /// The claims of a pod that have this watch.
 fn watched(state: &PodState, typed: &Pod, snapshot: &Snapshot, watch: Watch) -> Vec<MountedClaim> {
@@ -66,7 +67,7 @@ impl NodeAgent {
         for MountedClaim { claim, .. } in claims {
             let found = self.snapshot.as_ref().and_then(|snapshot| snapshot.get(&key_of(claim))).cloned();
             // Another pod may have been first.
-            let Some(claim): Option<Arc<Object>> = found.filter(|claim| Watch::of(claim) == watch) else { continue };
+            let Some(claim) = found.filter(|claim| Watch::of(claim) == watch) else { continue };
             let Some(patch) = seen_files::report(&claim, &claim.revision().to_string()) else { continue };
             let target = Resource { namespace: (*claim.key.namespace).into(), ..resource(&claim.key) };
             self.request(Pending::SeenFiles, Verb::Patch(PatchType::Merge), target, patch);
@@ -80,7 +81,7 @@ impl NodeAgent {
         let message =
             format!("the volume of claim {names} has lost all its files, so the container starts without them");
         let failure = Failure { reason: Reason::VolumeEmptied, message: message.clone() };
-        self.put_off_start(container, |earlier| Retry::of_machine(earlier, failure, now));
+        self.put_off_start(container, |earlier| Retry::after(earlier, failure, now, RETRY_FIRST, RETRY_MAX));
         self.record_pod_event(&container.pod, &Event::warning("VolumeEmptied", message), now);
     }
 }

@@ -68,7 +68,7 @@ fn the_files_of_a_disk_that_was_not_mounted_come_back() {
     rotate(cluster);
     wait_until_files_are_seen(cluster);
     while_stopped(cluster, "mkdir disk && mv first second disk");
-    cluster.stead("status").says("put the files back");
+    cluster.stead("status").says("put the old files back");
     let accept = advice(cluster, "kubectl -n");
     while_stopped(cluster, "rm -r first second && mv disk/* .");
     cluster.sh(&accept).ok();

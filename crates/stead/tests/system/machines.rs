@@ -128,6 +128,7 @@ fn first_mount(cluster: &Cluster) {
     }
     cluster.wait("pod/static", "jsonpath={.status.phase}=Succeeded");
     cluster.eventually("kubectl get pvc static -o yaml | grep stead.local/data-start");
+    cluster.eventually("kubectl get pvc static -o yaml | grep stead.local/seen-files:");
     cluster.kubectl("delete pod/static pvc/static pv/static").ok();
 }
 
