@@ -102,7 +102,7 @@ impl<'a> Cluster<'a> {
                 claims.iter().find(|claim| question.claims.iter().any(|name| **name == *claim.key.name))
             {
                 let what = if question.were_found_empty {
-                    "had lost all its files, and its data was made anew".into()
+                    "had lost its files, and its data was made anew".into()
                 } else {
                     "was made anew, and may lack the data of a deleted claim".into()
                 };

@@ -64,9 +64,9 @@ impl Host {
         let sandbox = self.sandbox_record(&key.pod).map_err(|e| fault(Reason::CreateContainerError, e))?;
         let sandbox = sandbox.filter(|s| self.is_ready(s));
         let sandbox = sandbox.ok_or_else(|| fault(Reason::NotFound, format!("pod {} has no sandbox", key.pod)))?;
-        let emptied = self.claims_without_files(&spec.filled_claims);
-        if !emptied.is_empty() {
-            return Ok(Observation::FilesGone { container: key.clone(), claims: emptied });
+        let lost = self.claims_with_loss(&spec.filled_claims);
+        if !lost.is_empty() {
+            return Ok(Observation::FilesGone { container: key.clone(), claims: lost });
         }
         let lock = self.claim_name(key)?;
         let dir = self.paths.container(key);

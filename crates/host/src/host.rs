@@ -35,7 +35,7 @@ mod memory;
 mod orphans;
 mod pause;
 mod recover;
-mod seen_files;
+pub(crate) mod seen_files;
 mod volume_disks;
 pub mod watcher;
 

@@ -46,6 +46,7 @@ pub use container::exec::{Attach, Exec, ExecRequest, Streams};
 pub use error_text::error_text;
 pub use host::copy_pause::CopyPause;
 pub use host::identities::{forget as forget_identity, install_restored};
+pub use host::seen_files::sight_of;
 pub use host::{Host, HostConfig, HostError};
 pub use image::built_in::PROGRAMS as BUILT_IN_PROGRAMS;
 pub use image::http::{agent_for, download, fetch_https};

@@ -36,7 +36,7 @@ pub use csi::{CsiDriver, CsiState, CsiVolume, Expansion, KUBELET_DIRECTORIES, KU
 pub use devices::{DeviceCount, DeviceRequest};
 pub use probes::{Hook, HookAction, ProbeAction, ProbeKind, ProbeResult};
 pub use security::{AppArmor, Seccomp, Security};
-pub use usage::{MemoryStats, MountedClaim, PodUsage, VolumeDisk};
+pub use usage::{MemoryStats, MountedClaim, PodUsage, SeenClaim, VolumeDisk, WatchedClaim};
 pub use volumes::{
     Device, FileContent, FsGroup, HostPathKind, LocalVolume, Mount, NfsChange, NfsExport, Propagation, Volume,
     VolumeSource,
@@ -183,11 +183,11 @@ pub enum Observation {
         /// The named disks that are mounted.
         named: stead_kinds::persistentvolume::disks::Sizes,
     },
-    FilesSeen(Vec<MountedClaim>),
-    /// The container was not created, because these of its `filled_claims` have no files.
+    FilesSeen(Vec<SeenClaim>),
+    /// The container was not created, because these of its `filled_claims` have lost their files.
     FilesGone {
         container: ContainerRef,
-        claims: Vec<MountedClaim>,
+        claims: Vec<WatchedClaim>,
     },
     Memory(MemoryStats),
     /// Comes whenever it changes, once the node has had a driver.
@@ -336,7 +336,7 @@ pub enum Reason {
     /// The volumes are mounted, but the driver cannot expand one while it is.
     VolumeResizeInUse,
     /// A container waits until its claim records that it has lost its files. Set by the agent itself.
-    VolumeEmptied,
+    FilesLost,
     FailedKillPod,
     /// Removing an image, a container or a directory failed. It is retried.
     FailedCleanup,
@@ -362,7 +362,7 @@ impl Reason {
             Reason::VolumeResizeFailed | Reason::VolumeResizeInfeasible | Reason::VolumeResizeInUse => {
                 "VolumeResizeFailed"
             }
-            Reason::VolumeEmptied => "ContainerCreating",
+            Reason::FilesLost => "ContainerCreating",
             Reason::FailedKillPod => "FailedKillPod",
             Reason::FailedCleanup => "FailedCleanup",
             Reason::ProvisioningFailed => "ProvisioningFailed",
@@ -446,8 +446,8 @@ pub struct ContainerSpec {
     pub file_values: Vec<FileValue>,
     pub working_dir: Option<String>,
     pub mounts: Vec<Mount>,
-    /// If one of these has no files, the answer is [`Observation::FilesGone`].
-    pub filled_claims: Vec<MountedClaim>,
+    /// If one of these has lost its files, the answer is [`Observation::FilesGone`].
+    pub filled_claims: Vec<WatchedClaim>,
     pub devices: Vec<Device>,
     pub device_requests: Vec<DeviceRequest>,
     /// The pod's hosts file, which its containers share. Written before the start; `None` keeps the image's file.

@@ -1,9 +1,10 @@
 //! Notices that a claim has lost all its files, as when somebody empties its directory or its disk is not mounted.
 //!
-//! A node that sees files on the volume notes that on the claim. From then on it looks again before it starts a
-//! container, which would write new ones. If they are gone, the claim counts as made anew, like one that was deleted.
+//! A node that sees files on the volume notes that on the claim. From then on Stead looks again before a container
+//! starts and before a backup copies it. If they are gone, the claim counts as made anew, like one that was deleted.
 
 use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
 use stead_api::Object;
 use stead_api::creation::MADE_ANEW;
 use stead_json::{Value, json};
@@ -17,29 +18,55 @@ use crate::replacements::outdated_answer;
 use crate::start::{DATA_START, Start};
 
 /// On a claim: [`GONE`], or the time of its creation or last restore if a node has seen files since then. So the note
-/// holds neither for a copy of the claim, nor after a restore, which may empty it on purpose.
+/// holds neither for a copy of the claim, nor after a restore, which may empty it on purpose. For a static volume,
+/// [`IN`] and [`Sight::directory`] follow.
 pub const SEEN_FILES: &str = "stead.local/seen-files";
 pub const GONE: &str = "gone";
+pub const IN: &str = " in the directory of ";
 
-/// What the node of a claim's pod does about its files.
+/// What a machine sees at the path of a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sight {
+    pub has_files: bool,
+    /// When that was created, if its file system tells. It tells a disk from the mount point below, which may have
+    /// files too. Unlike the numbers of device and inode, it outlasts a reboot.
+    pub directory: Option<Timestamp>,
+}
+
+/// What a claim's files are watched for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Watch {
     /// The claim was created with the wish to start empty, or the loss of its files is being recorded.
     Off,
     ForFirstFiles,
-    ForLoss,
+    ForLoss {
+        directory: Option<Timestamp>,
+    },
 }
 
 impl Watch {
     pub fn of(claim: &Object) -> Watch {
         let annotation = |name| claim.meta.annotation(name);
         let may_be_empty = annotation(MAY_START_EMPTY) == Some("true") && annotation(ACCEPTED_AT).is_none();
-        match annotation(SEEN_FILES) {
-            _ if may_be_empty => Watch::Off,
-            Some(GONE) => Watch::Off,
-            Some(text) if text.parse().ok() == Some(last_change(claim)) => Watch::ForLoss,
-            _ => Watch::ForFirstFiles,
+        let note = annotation(SEEN_FILES).unwrap_or_default();
+        if may_be_empty || note == GONE {
+            return Watch::Off;
         }
+        let (since, directory) = note.split_once(IN).unwrap_or((note, ""));
+        if since.parse().ok() == Some(last_change(claim)) {
+            Watch::ForLoss { directory: directory.parse().ok() }
+        } else {
+            Watch::ForFirstFiles
+        }
+    }
+
+    pub fn is_for_loss(self) -> bool {
+        matches!(self, Watch::ForLoss { .. })
+    }
+
+    pub fn is_loss(self, sight: Sight) -> bool {
+        let Watch::ForLoss { directory } = self else { return false };
+        !sight.has_files || directory.zip(sight.directory).is_some_and(|(noted, seen)| noted != seen)
     }
 }
 
@@ -48,20 +75,31 @@ fn last_change(claim: &Object) -> Timestamp {
     restored.max(claim.meta.created()).unwrap_or_default()
 }
 
-/// The merge patch by which a node reports what it has watched for.
-pub fn report(claim: &Object, resource_version: &str) -> Option<Value> {
-    let value = match Watch::of(claim) {
-        Watch::Off => return None,
-        Watch::ForFirstFiles => json!(last_change(claim)),
-        Watch::ForLoss => json!(GONE),
+/// The merge patch that reports what the claim is watched for.
+pub fn report(claim: &Object, resource_version: &str, directory: Option<Timestamp>) -> Option<Value> {
+    let note = match (Watch::of(claim), directory) {
+        (Watch::Off, _) => return None,
+        (Watch::ForFirstFiles, None) => last_change(claim).to_string(),
+        (Watch::ForFirstFiles, Some(directory)) => format!("{}{IN}{directory}", last_change(claim)),
+        (Watch::ForLoss { .. }, _) => GONE.to_owned(),
     };
-    Some(json!({"metadata": {"resourceVersion": resource_version, "annotations": {SEEN_FILES: value}}}))
+    Some(json!({"metadata": {"resourceVersion": resource_version, "annotations": {SEEN_FILES: note}}}))
 }
 
 /// Whether a merge patch says no more than that. The write itself checks the resourceVersion.
 pub fn is_report(claim: &Object, patch: &Value) -> bool {
     let version = patch["metadata"]["resourceVersion"].as_str().unwrap_or_default();
-    version.parse::<u64>().is_ok_and(|number| number > 0) && report(claim, version).as_ref() == Some(patch)
+    let note = patch["metadata"]["annotations"][SEEN_FILES].as_str().unwrap_or_default();
+    let directory = note.split_once(IN).and_then(|(_, time)| time.parse().ok());
+    version.parse::<u64>().is_ok_and(|number| number > 0) && report(claim, version, directory).as_ref() == Some(patch)
+}
+
+/// For the claim of a restored cluster, whose static volume may have got a new directory.
+pub fn forget_directory(claim: &mut Value) {
+    let note = claim["metadata"]["annotations"][SEEN_FILES].as_str().unwrap_or_default();
+    if let Some(since) = note.split_once(IN).map(|(since, _)| since.to_owned()) {
+        claim["metadata"]["annotations"][SEEN_FILES] = json!(since);
+    }
 }
 
 /// The claim whose files are gone, as if it had been deleted and created empty now.

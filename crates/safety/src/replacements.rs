@@ -32,6 +32,7 @@ pub struct Question {
     since: Timestamp,
     /// Whether they have lost their files, and were not deleted.
     pub were_found_empty: bool,
+    has_static_volume: bool,
     remains: Remains,
     /// Those that go before the remains.
     snapshots: Vec<Point>,
@@ -47,10 +48,10 @@ impl Question {
         let since = self.since;
         match self.claims.len() {
             1 if self.were_found_empty => {
-                format!("claim {names} had lost all its files at {since:.0}, and its data was made anew")
+                format!("claim {names} had lost its files at {since:.0}, and its data was made anew")
             }
             _ if self.were_found_empty => {
-                format!("claims {names} had lost all their files at {since:.0}, and their data was made anew")
+                format!("claims {names} had lost their files at {since:.0}, and their data was made anew")
             }
             1 => format!("claim {names} was made anew at {since:.0}, and may lack the data of the deleted one"),
             _ => format!("claims {names} were made anew at {since:.0}, and may lack the data of the deleted ones"),
@@ -66,10 +67,14 @@ impl Question {
                 format!("the earlier data is in a snapshot of {time:.0}: run {commands}. Apart from that, {way_back}");
         }
         let accept = self.command_to_accept();
+        if self.has_static_volume {
+            way_back += ". A restore fills a static volume only after you have deleted its claim with the workload, \
+                and have moved its files away";
+        }
         if self.were_found_empty {
             way_back = format!(
-                "if the files still exist, as on a disk that was not mounted, stop the pods, move the new files away, \
-                 put the old files back, and start the pods; otherwise {way_back}"
+                "if the files still exist, as on a disk that was not mounted, stop the pods, put the files back, start \
+                 the pods, and then run `{accept}`; otherwise {way_back}"
             );
         }
         if self.has_sound_siblings {
@@ -141,6 +146,7 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
                 claims: names.iter().map(|name| key_of(name).name.to_string()).collect(),
                 since: names.iter().filter_map(|name| claims[*name].created).min().unwrap_or_default(),
                 were_found_empty: names.iter().all(|name| claims[*name].was_found_empty),
+                has_static_volume: names.iter().any(|name| has_static_volume(objects, name)),
                 remains,
                 snapshots,
                 has_other_replicas: has_other_replicas(&claims, application, &names),
@@ -149,6 +155,15 @@ pub fn questions(objects: &Snapshot, namespace: &str, sightings: &Sightings) -> 
         }
     }
     all
+}
+
+fn has_static_volume(objects: &Snapshot, claim: &str) -> bool {
+    let claim = objects.get(&key_of(claim)).map(|claim| claim.value()).unwrap_or_default();
+    let Some(found) = objects.find(VOLUME, "", claim["spec"]["volumeName"].as_str().unwrap_or_default()) else {
+        return false;
+    };
+    let spec = &found.value()["spec"];
+    !stead_control::is_directory(found) && (spec["hostPath"].is_object() || spec["local"].is_object())
 }
 
 /// When the data that a claim has got from an earlier one had started empty.

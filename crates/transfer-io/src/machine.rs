@@ -100,7 +100,12 @@ impl<'a> Machine<'a> {
                 self.work_on(format!("the disk of {name}"))?;
             }
             Order::Copy(_) | Order::DiscardSnapshots(_) | Order::Measure { .. } => stall::require(&self.part)?,
-            Order::CloseGates | Order::Freeze | Order::Settle | Order::KeepSnapshots | Order::Stage => {}
+            Order::LookAtFiles
+            | Order::CloseGates
+            | Order::Freeze
+            | Order::Settle
+            | Order::KeepSnapshots
+            | Order::Stage => {}
             // These wait for other processes and machines, whose progress this thread does not show.
             _ => return self.perform(order),
         }
@@ -135,6 +140,7 @@ impl<'a> Machine<'a> {
                 preload::run(server, self.channel, &access, found)?;
             }
             Order::Copy(selection) => self.copier.copy(selection)?,
+            Order::LookAtFiles => return self.copier.look_at_files().map(Answer::Sights),
             Order::CloseGates => self.copier.close_gates()?,
             Order::Freeze => self.copier.freeze()?,
             Order::Settle => return self.copier.settle().map(Answer::Paused),

@@ -8,6 +8,7 @@ pub mod job;
 pub mod jobs;
 pub mod layout;
 pub mod limits;
+mod lost_files;
 pub mod manifest;
 pub mod moment;
 pub mod protocol;

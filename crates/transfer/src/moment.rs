@@ -1,6 +1,6 @@
 //! Copies volumes on any number of machines so that all copies show one moment (OneMoment).
 //!
-//! 1. All machines copy while their pods run.
+//! 1. All machines copy while their pods run, and tell which volumes have lost their files.
 //! 2. Each closes its gates, which waits for containers that are starting. The pods still run.
 //! 3. All freeze their pods. When the last one has answered, all stand still: that is the moment.
 //! 4. Each copies its last changes and thaws.
@@ -65,6 +65,7 @@ impl Copier<'_> {
 
     async fn attempt(&self) -> Result<Moment> {
         let copied = self.copy().await?;
+        crate::lost_files::report(self.context, self.machines).await?;
         self.close_gates().await?;
         self.freeze().await?;
         let mut moment = Moment { time: self.context.now(), objects: self.context.objects(), paused: Duration::ZERO };
@@ -229,7 +230,7 @@ mod tests {
     fn no_pod_is_frozen_while_another_machine_waits_for_a_container() {
         assert_eq!(
             orders_with_slow("CloseGates", Err(FailureKind::Busy.because("slow"))),
-            "0 Copy, 0 CloseGates, 5 Release, 6 Copy, 6 CloseGates, 6 Freeze, 6 Settle"
+            "0 Copy, 0 LookAtFiles, 0 CloseGates, 5 Release, 6 Copy, 6 LookAtFiles, 6 CloseGates, 6 Freeze, 6 Settle"
         );
     }
 
@@ -237,7 +238,8 @@ mod tests {
     fn pods_are_thawed_soon_if_another_machine_is_slow_to_freeze() {
         assert_eq!(
             orders_with_slow("Freeze", Ok(Answer::Done)),
-            "0 Copy, 0 CloseGates, 0 Freeze, 2 Release, 6 Copy, 6 CloseGates, 6 Freeze, 6 Settle"
+            "0 Copy, 0 LookAtFiles, 0 CloseGates, 0 Freeze, 2 Release, \
+             6 Copy, 6 LookAtFiles, 6 CloseGates, 6 Freeze, 6 Settle"
         );
     }
 }

@@ -24,7 +24,7 @@ use crate::repository::{Access, Backup, Report, Retention};
 use crate::{Failure, FailureKind, Result};
 
 /// Version 1 had no [`Hello`], and routes of its own. [`Order::is_left_out_in`] has the other differences.
-pub const VERSION: u32 = 4;
+pub const VERSION: u32 = 5;
 pub const FIRST_VERSION_WITH_HELLO: u32 = 2;
 
 /// Each side names the newest version that it knows, and both speak the older one.
@@ -42,6 +42,8 @@ pub enum Order {
     },
     /// Copies what has changed since the last such order, while the pods run.
     Copy(Selection),
+    /// Answers with what is at the paths of the volumes that it copies.
+    LookAtFiles,
     /// Keeps the containers of the copied volumes from starting and stopping.
     CloseGates,
     /// Fails as transient if the machine has other volumes by now than it has copied.
@@ -127,6 +129,7 @@ impl Order {
         match self {
             Order::Preload { .. } => version < 3,
             Order::ReserveVolumes(_) => version < 4,
+            Order::LookAtFiles => version < 5,
             _ => false,
         }
     }
@@ -236,6 +239,8 @@ pub enum Answer {
         volumes: Vec<Volume>,
         places: BTreeMap<String, PathBuf>,
     },
+    /// By the names of the volumes.
+    Sights(BTreeMap<String, stead_planner::seen_files::Sight>),
     Load(Load),
     Identities(Identities),
     Sizes(BTreeMap<String, u64>),

@@ -1,32 +1,45 @@
-//! Finds out which of the pods' claims have files.
+//! Looks at the files of the pods' claims.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use stead_file_tree::contents::has_files;
-use stead_node::action::MountedClaim;
+use stead_node::action::{MountedClaim, SeenClaim, WatchedClaim};
+use stead_planner::seen_files::Sight;
 
 use super::Host;
 use crate::volumes_disk::ask;
 
+/// `None` for a device, and for a path that cannot be read.
+pub fn sight_of(volume: &Path) -> Option<Sight> {
+    match volume.metadata() {
+        Ok(found) if found.is_dir() => {
+            let directory = found.created().ok().and_then(|time| time.try_into().ok());
+            Some(Sight { has_files: has_files(volume), directory })
+        }
+        Err(error) if error.kind() == ErrorKind::NotFound => Some(Sight { has_files: false, directory: None }),
+        _ => None,
+    }
+}
+
 impl Host {
-    /// A device is none of them, nor is a volume that hangs.
-    pub(super) fn claims_with_files(&self, claims: &[MountedClaim]) -> Vec<MountedClaim> {
-        self.claims_where(claims, |path| path.is_dir() && has_files(path))
-    }
-
-    /// A volume that hangs or cannot be read is none of them.
-    pub(crate) fn claims_without_files(&self, claims: &[MountedClaim]) -> Vec<MountedClaim> {
-        self.claims_where(claims, |path| path.try_exists().is_ok_and(|exists| !exists) || !has_files(path))
-    }
-
-    fn claims_where(&self, claims: &[MountedClaim], is_so: fn(&Path) -> bool) -> Vec<MountedClaim> {
+    pub(super) fn claims_with_files(&self, claims: &[MountedClaim]) -> Vec<SeenClaim> {
         let mut found = Vec::new();
-        for claim in claims {
-            let paths = self.volumes_of(&claim.pod).unwrap_or_default();
-            if paths.get(&claim.volume).and_then(|path| ask(path, move |path| Some(is_so(path)))) == Some(true) {
-                found.push(claim.clone());
+        for mounted in claims {
+            if let Some(sight) = self.look_at(mounted).filter(|sight| sight.has_files) {
+                found.push(SeenClaim { claim: mounted.claim.clone(), directory: sight.directory });
             }
         }
         found
+    }
+
+    pub(crate) fn claims_with_loss(&self, claims: &[WatchedClaim]) -> Vec<WatchedClaim> {
+        let has_loss = |one: &&WatchedClaim| self.look_at(&one.mounted).is_some_and(|sight| one.watch.is_loss(sight));
+        claims.iter().filter(has_loss).cloned().collect()
+    }
+
+    /// `None` also if the volume hangs.
+    fn look_at(&self, claim: &MountedClaim) -> Option<Sight> {
+        ask(self.volumes_of(&claim.pod).ok()?.get(&claim.volume)?, sight_of)
     }
 }

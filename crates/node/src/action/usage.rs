@@ -31,6 +31,22 @@ pub struct MountedClaim {
     pub claim: String,
 }
 
+/// A claim with what its files are watched for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WatchedClaim {
+    pub mounted: MountedClaim,
+    pub watch: stead_planner::seen_files::Watch,
+}
+
+/// A claim that has files.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SeenClaim {
+    /// `NAMESPACE/NAME`.
+    pub claim: String,
+    /// See [`stead_planner::seen_files::Sight::directory`].
+    pub directory: Option<jiff::Timestamp>,
+}
+
 /// A file system with volumes, or a volume with a quota.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct VolumeDisk {

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use stead_planner::seen_files::Watch;
 
 use crate::action::{
     Action, Container, ContainerRef, ContainerState, Failure, Hook, Image, Observation, ProbeKind, ProbeResult, Reason,
@@ -36,7 +35,7 @@ impl NodeAgent {
             Observation::PodRemoved { pod } => self.pod_removed(&pod),
             Observation::Container(container) => self.container_answered(now, container),
             Observation::Exited(container) => self.container_ended(now, container),
-            Observation::FilesSeen(claims) => self.report_files(&claims, Watch::ForFirstFiles),
+            Observation::FilesSeen(claims) => self.first_files_seen(&claims),
             Observation::FilesGone { container, claims } => self.files_are_gone(now, &container, &claims),
             Observation::Warning { container, reason, message } => {
                 self.record_pod_event(&container.pod, &Event::warning(reason, message).of(&container.name), now);

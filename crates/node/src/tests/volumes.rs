@@ -133,12 +133,13 @@ fn a_claim_is_watched_for_the_loss_of_the_files_that_it_has_had_since_its_last_r
     let restore = format!("{first} at {second}");
     let [wish, answer, restored] =
         ["may-start-empty", "accepted-at", "restored-data"].map(|name| format!("stead.local/{name}"));
+    let for_loss = Watch::ForLoss { directory: None };
     for (annotations, watch, allowed) in [
         (json!({}), Watch::ForFirstFiles, first),
-        (json!({SEEN_FILES: first}), Watch::ForLoss, GONE),
+        (json!({SEEN_FILES: first}), for_loss, GONE),
         (json!({SEEN_FILES: first, &*restored: restore}), Watch::ForFirstFiles, second),
-        (json!({SEEN_FILES: second, &*restored: restore}), Watch::ForLoss, GONE),
-        (json!({SEEN_FILES: first, &*wish: "true", &*answer: second}), Watch::ForLoss, GONE),
+        (json!({SEEN_FILES: second, &*restored: restore}), for_loss, GONE),
+        (json!({SEEN_FILES: first, &*wish: "true", &*answer: second}), for_loss, GONE),
         (json!({SEEN_FILES: first, &*wish: "true"}), Watch::Off, ""),
         (json!({SEEN_FILES: GONE}), Watch::Off, ""),
     ] {

@@ -156,8 +156,8 @@ impl World {
         let machine = &mut self.machines[index];
         match order {
             Order::Move(order) => return self.obey_move(index, session, order, waited),
-            // It changes no data that the model has.
-            Order::Preload { .. } => {}
+            // They change no data that the model has.
+            Order::Preload { .. } | Order::LookAtFiles => {}
             Order::Copy(selection) => session.copy(machine, selection, self.now)?,
             Order::CloseGates => {
                 let is_busy = session.copies.keys().any(|volume| machine.is_starting_on(volume))

@@ -5,8 +5,10 @@ use crate::plans::refused;
 use crate::reinstallations::{follow, has_orders_and_no_problem, on_static_volumes, rotate, unprotected};
 use crate::replaced_claims::advice;
 
+/// A note from before a restore does not count, so this has the node write a new one.
 fn wait_until_files_are_seen(cluster: &Cluster) {
-    cluster.eventually("kubectl -n shop get pvc data-db-0 -o yaml | grep -F stead.local/seen-files:");
+    cluster.kubectl("-n shop annotate pvc --all stead.local/seen-files-").ok();
+    cluster.eventually("kubectl -n shop get pvc -o yaml | grep -cF stead.local/seen-files: | grep -x 2");
 }
 
 /// Runs the script while the pods are stopped.
@@ -30,11 +32,11 @@ fn a_static_directory_that_is_made_anew_does_not_push_out_the_archive_with_its_d
     for accident in ["rm -r first second", "rm first/* second/*"] {
         wait_until_files_are_seen(cluster);
         while_stopped(cluster, accident);
-        cluster.stead("status").says("had lost all their files at");
+        cluster.stead("status").says("had lost their files at");
         rotate(cluster);
         assert!(rotate(cluster).contains(&format!("{full} stays: claim shop/data-db-")));
     }
-    cluster.eventually("kubectl -n shop get events | grep -F 'claim data-db-0 has lost all its files'");
+    cluster.eventually("kubectl -n shop get events | grep -F 'claim data-db-0 has lost its files'");
     cluster.stead("status").says(&full);
     let restore = format!("restore kept/{full} -n shop");
     assert!(cluster.stead(&restore).fails().contains("NOT restored for claim data-db-0"));
@@ -52,7 +54,7 @@ fn a_container_that_restarts_on_an_emptied_volume_gets_its_backup_back() {
     wait_until_files_are_seen(cluster);
     let id = cluster.value("pod db-0 -n shop", "{.status.containerStatuses[0].containerID}");
     cluster.kubectl("-n shop exec db-0 -- sh -c 'rm -r /data/*; kill 1'");
-    cluster.eventually("stead status --data-dir data | grep 'claim data-db-0 had lost all its files'");
+    cluster.eventually("stead status --data-dir data | grep 'claim data-db-0 had lost its files'");
     cluster.eventually("kubectl -n shop exec db-0 -- test ! -e /data/orders");
     assert_ne!(cluster.value("pod db-0 -n shop", "{.status.containerStatuses[0].containerID}"), id);
 
@@ -63,20 +65,50 @@ fn a_container_that_restarts_on_an_emptied_volume_gets_its_backup_back() {
 }
 
 #[test]
-fn the_files_of_a_disk_that_was_not_mounted_come_back() {
+fn a_mount_point_does_not_pass_for_its_disk_although_it_has_files() {
     let cluster = &on_static_volumes("static-unmounted");
-    rotate(cluster);
-    wait_until_files_are_seen(cluster);
-    while_stopped(cluster, "mkdir disk && mv first second disk");
-    cluster.stead("status").says("put the old files back");
-    let accept = advice(cluster, "kubectl -n");
-    while_stopped(cluster, "rm -r first second && mv disk/* .");
-    cluster.sh(&accept).ok();
-    has_orders_and_no_problem(cluster);
+    let unmount = "mkdir -p disk && mv first second disk && { [ ! -d below ] || mv below/* .; }";
+    let mount = "mkdir -p below && mv first second below && mv disk/* .";
+    // The second time, the files of the empty database are there.
+    for _ in 0..2 {
+        rotate(cluster);
+        wait_until_files_are_seen(cluster);
+        while_stopped(cluster, unmount);
+        cluster.stead("status").says("put the files back");
+        let accept = advice(cluster, "kubectl -n");
+        while_stopped(cluster, mount);
+        cluster.sh(&accept).ok();
+        has_orders_and_no_problem(cluster);
+    }
+}
 
-    // The answer was about that accident.
+#[test]
+fn no_backup_of_an_emptied_volume_passes_for_its_data() {
+    let cluster = &unprotected("emptied-before-backup");
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    let empty = || cluster.kubectl("-n shop exec db-0 -- sh -c 'rm -r /data/*'").ok();
+    for place in ["sts/db -n shop --to disk", "--to disk --keep 1", "--volumes --to ./kept --keep 1"] {
+        let back_up = || {
+            // Backups are named after their second.
+            cluster.sh("now=$(date +%s); while [ $(date +%s) = $now ]; do sleep 0.1; done").ok();
+            cluster.stead(&format!("backup {place}")).ok();
+        };
+        back_up();
+        wait_until_files_are_seen(cluster);
+        empty();
+        back_up();
+        cluster.stead("status").says("claim data-db-0 had lost its files");
+        assert!(refused(cluster, "restore sts/db -n shop --yes").contains("claim shop/data-db-0 may be EMPTY"));
+        cluster.kubectl("-n shop exec db-0 -- touch /data/new").ok();
+        back_up();
+        follow(cluster, &advice(cluster, "stead restore"));
+        has_orders_and_no_problem(cluster);
+    }
+
+    // The undo of a restore is no backup.
     rotate(cluster);
     wait_until_files_are_seen(cluster);
-    while_stopped(cluster, "rm -r first second");
-    advice(cluster, "kubectl -n");
+    empty();
+    cluster.stead("restore sts/db -n shop --yes").ok();
+    has_orders_and_no_problem(cluster);
 }

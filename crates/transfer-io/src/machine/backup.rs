@@ -32,6 +32,8 @@ pub struct Staging<'a> {
     /// The server's volumes, claims and nodes.
     objects: Snapshot,
     inventory: Inventory,
+    /// The directory of each volume that is copied, by the volume's name.
+    pub sources: BTreeMap<String, PathBuf>,
     /// Where each member is copied to.
     places: BTreeMap<String, PathBuf>,
     workspace: Workspace,
@@ -50,6 +52,7 @@ impl<'a> Staging<'a> {
             destination,
             objects: Snapshot::default(),
             inventory: Inventory::default(),
+            sources: BTreeMap::new(),
             places: BTreeMap::new(),
             workspace,
             closed_since: BTreeMap::new(),
@@ -133,7 +136,9 @@ impl<'a> Staging<'a> {
         if self.may_leave_out() {
             copies.tolerate_failures();
         }
-        let sources = self.take_inventory()?.sources;
+        let Inventory { volumes, sources, .. } = self.take_inventory()?;
+        let path_of = |volume: &Volume| Some((volume.name.clone(), sources.get(volume.member.as_ref()?)?.path.clone()));
+        self.sources = volumes.iter().filter_map(path_of).collect();
         self.places.retain(|member, _| sources.contains_key(member));
         copies.retain(|place| self.places.values().any(|known| known == place));
         for (member, source) in sources {

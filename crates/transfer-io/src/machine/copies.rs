@@ -1,5 +1,6 @@
 //! A machine's steps towards copies that show one moment. `stead_transfer::moment` has the procedure.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use stead_file_tree::copy::Copies;
 use stead_host::CopyPause;
 use stead_io::channel::Channel;
 use stead_kinds::event::record::NewEvent;
+use stead_planner::seen_files::Sight;
 use stead_transfer::FailureKind;
 use stead_transfer::limits::{FROZEN_MAX, GATES_CLOSED_MAX};
 use stead_transfer::manifest::Volume;
@@ -94,6 +96,14 @@ impl<'a> Copier<'a> {
             }
         }
         Ok(self.copies.catch_up()?)
+    }
+
+    pub fn look_at_files(&self) -> Result<BTreeMap<String, Sight>> {
+        let mut paths = self.backup.as_ref().map(|backup| backup.sources.clone()).unwrap_or_default();
+        for member in self.snapshots.iter().flat_map(|all| &all.members) {
+            paths.insert(member.from.clone(), host(self.server, &member.node)?.volume_path(&member.from)?);
+        }
+        Ok(paths.into_iter().filter_map(|(volume, path)| Some((volume, stead_host::sight_of(&path)?))).collect())
     }
 
     pub fn close_gates(&mut self) -> Result<()> {

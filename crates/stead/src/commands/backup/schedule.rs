@@ -117,7 +117,7 @@ pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
                 "stead: {older} stays: claim {claim} was made anew since, and may lack its data; see `stead status`"
             );
         } else if is_held {
-            complain!("stead: {older} stays for now: it is the last with a deleted claim {}", deleted[0]);
+            complain!("stead: {older} stays for now: it is the last with the earlier data of claim {}", deleted[0]);
         } else if File::open(&file).is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock))) {
             complain!("stead: {older} stays for now: a restore has it in its plan");
         } else {

@@ -270,6 +270,7 @@ fn adapted(key: &Key, mut value: Value, changes: &Changes, lost: &BTreeSet<Strin
             value["metadata"]["labels"][MANAGED_BY] = json!(changes.heir)
         }
         CLAIM => {
+            stead_planner::seen_files::forget_directory(&mut value);
             if let Some(restore) = value["spec"]["volumeName"].as_str().and_then(|name| changes.restores.get(name)) {
                 let history = History::of(&value).with(restore.clone());
                 value["metadata"]["annotations"][RESTORED] = json!(history.to_string());

@@ -134,6 +134,24 @@ fn copied(claim: &Object, volume: &Object) -> CopiedClaim {
     }
 }
 
+/// A claim may have been made anew since the backup began, because the copy has found that its files are gone.
+pub fn record_lost_files(view: &View, backup: &Object, status: &mut BackupStatus) {
+    // The time of the copies has whole seconds.
+    let copied_at = status.data_time.map(|time| time.as_second());
+    for one in &mut status.volumes {
+        if let Some(claim) = view.get(CLAIM, &backup.key.namespace, &one.claim)
+            && let Some(volume) = directory::volume_of(view, claim)
+            && claim.meta.annotation(stead_api::creation::MADE_ANEW).is_some()
+            && claim.meta.created() > one.created
+            && claim.meta.created().map(|time| time.as_second()) <= copied_at
+        {
+            let now = copied(claim, volume);
+            one.created = now.created;
+            one.annotations = now.annotations;
+        }
+    }
+}
+
 fn begin(view: &View, backup: &Object, volumes: Vec<CopiedClaim>) -> Result<BackupStatus, String> {
     check_rivals(view, backup, &volumes)?;
     require_settled(view, backup, &volumes)?;

@@ -84,6 +84,7 @@ pub fn take(view: &View, backup: &Object, state: &mut SetBackup, plan: &mut Plan
         let taken = [GROUP_SNAPSHOT, SNAPSHOT].into_iter().flat_map(|kind| lookup::controlled(view, kind, backup));
         let last = taken.filter_map(|one| one.value()["status"]["creationTime"].as_str()?.parse().ok()).max();
         state.status.data_time = state.status.start_time.max(last);
+        super::contents::record_lost_files(view, backup, &mut state.status);
         super::retained::mark(view, backup, state, plan)?;
     }
     Ok(is_complete)
