@@ -55,6 +55,9 @@ pub struct Volume {
     pub name: String,
     /// For people: `claim shop/data-db-0`.
     pub of: String,
+    /// In an archive: when its claim was created, or made anew on the same volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claim_created: Option<jiff::Timestamp>,
     /// Its directory in the archive.
     pub member: Option<String>,
     /// The path of a static volume on its machine.

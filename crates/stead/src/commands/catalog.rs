@@ -193,6 +193,10 @@ impl Catalog {
             }
         }
         for place in other_places(&self.query.data_dir, repositories) {
+            // An earlier build has written archives into such a directory by mistake.
+            if entry::is_repository(Path::new(&place)) {
+                continue;
+            }
             if let Err(error) = self.add_place(&place) {
                 self.note_unreadable(&place, &error);
             }
@@ -289,11 +293,12 @@ impl Catalog {
         let heir = self.query.own.as_ref().filter(|own| own.ancestors.contains(&self.cluster.id));
         let heir = heir.filter(|_| self.query.cluster.is_none());
         let target = &self.query.target;
-        let mut counts = BTreeMap::<Target, usize>::new();
+        let mut counts = BTreeMap::<(Target, bool), usize>::new();
         let mut settled = BTreeSet::new();
         for entry in &mut self.entries {
             let scope = entry.point.scope.clone();
-            let count = counts.entry(scope.clone()).or_default();
+            // Unlike a repository, a directory has no listing that would show the claims of the archives left unread.
+            let count = counts.entry((scope.clone(), matches!(entry.holder, Holder::Archive(_)))).or_default();
             let given_up = histories.given_up_at(entry.point.time);
             let is_current = given_up.is_empty();
             let outline = (scope.clone(), entry.outline(&target.namespace), given_up);

@@ -40,7 +40,12 @@ pub struct Archive {
 pub async fn stage_archive(context: &Context, destination: Destination) -> Result<Archive> {
     let machines = [context.connect("").await?];
     let (moment, failures) = copy_between_hooks(context, &machines, destination).await?;
-    let Answer::Staged { volumes, places } = machines[0].order(Order::Stage).await? else { return Err(unexpected()) };
+    let Answer::Staged { mut volumes, places } = machines[0].order(Order::Stage).await? else {
+        return Err(unexpected());
+    };
+    for volume in &mut volumes {
+        volume.claim_created = lasting_claim(&moment.objects, volume).map(|(_, created)| created);
+    }
     Ok(Archive { moment, manifest: failures.manifest(volumes), places })
 }
 

@@ -30,6 +30,7 @@ use stead_transfer::repository::identity;
 use super::hook_failure::HookFailure;
 use super::repository::ReadOnly;
 use super::unlisted;
+use crate::commands::catalog::entry::require_no_repository;
 use crate::commands::catalog::local::live_claims;
 use crate::complain;
 
@@ -72,6 +73,7 @@ fn record(asked: &Backup, place: &str, outcome: Result<()>) -> Result<()> {
 }
 
 pub fn write_and_rotate(asked: &Backup, directory: &Path) -> Result<()> {
+    require_no_repository(directory)?;
     fs::create_dir_all(directory).with_context(|| format!("make {}", directory.display()))?;
     // Partial archives of an interrupted run.
     remove(&names(directory, &format!("{END}.partial"))?, directory);

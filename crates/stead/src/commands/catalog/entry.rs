@@ -107,7 +107,11 @@ impl Entry {
                 format!("{:?}", (claims, backup.is_incomplete))
             }
             Holder::Archive(file) => {
-                manifest_of(file).unwrap_or_default().volumes.into_iter().filter_map(|volume| volume.member).collect()
+                let volumes = manifest_of(file).unwrap_or_default().volumes.into_iter();
+                format!(
+                    "{:?}",
+                    Vec::from_iter(volumes.filter_map(|volume| Some((volume.member?, volume.claim_created))))
+                )
             }
             Holder::Snapshots(_) => self.point.id.clone(),
         }
@@ -219,12 +223,21 @@ impl Holder {
     }
 }
 
+pub fn is_repository(directory: &Path) -> bool {
+    directory.join("keys").is_dir() && directory.join("config").is_file()
+}
+
+pub fn require_no_repository(directory: &Path) -> Result<()> {
+    ensure!(!is_repository(directory), "name a repository as local:{}", std::path::absolute(directory)?.display());
+    Ok(())
+}
+
 /// The file itself, or the archives that `stead backup --to` has written into the directory.
 pub fn archives_at(place: &Path) -> Result<Vec<Entry>> {
     if !place.is_dir() {
         return Ok(vec![archive(place).with_context(|| format!("read {}", place.display()))?]);
     }
-    ensure!(!place.join("keys").is_dir(), "name a repository as local:{}", std::path::absolute(place)?.display());
+    require_no_repository(place)?;
     let mut entries = Vec::new();
     for file in fs::read_dir(place)? {
         let file = file?.path();

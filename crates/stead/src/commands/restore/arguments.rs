@@ -12,6 +12,8 @@ use stead_control::names::REPOSITORY;
 use stead_kinds::stead::repository::RepositorySpec;
 use stead_planner::target::Target;
 
+use crate::commands::catalog::entry::is_repository;
+
 /// Without `--namespace`, that of the user's context counts.
 pub fn target(text: &str, namespace: Option<&str>, data_dir: &Path) -> Result<Target> {
     let of_context = || kubeconfig::access::find(None, data_dir).map_or("default".into(), |access| access.namespace);
@@ -39,10 +41,10 @@ pub fn repository_url(name: &str, data_dir: &Path) -> Option<String> {
     Some(RepositorySpec::of_value(&object).ok()?.url)
 }
 
-/// The same, but a file of that name goes first, and any other word stays.
+/// The same, but a file or a directory of archives with that name goes first, and any other word stays.
 pub fn place(word: &str, data_dir: &Path) -> String {
     match repository_url(word, data_dir) {
-        Some(url) if Path::new(word).exists() => {
+        Some(url) if Path::new(word).exists() && !is_repository(Path::new(word)) => {
             crate::complain!("stead: this uses ./{word}, which exists; for the repository {word}, write {url}");
             word.to_owned()
         }
