@@ -127,11 +127,8 @@ pub fn of_lone_claim(
         return Vec::from_iter(follow_up(objects, subject, schedule, backups));
     }
     let has_copy = has_copy_against(subject, Hazard::LostSite);
-    let has_schedule = |one: &Object| RepositorySpec::of(one).is_ok_and(|spec| spec.cluster_backups.is_some());
-    if let Some(repository) = objects.list(REPOSITORY, "").find(|one| has_schedule(one)) {
-        let command = format!("kubectl describe backuprepository {}", repository.key.name);
-        let effect = "The next backup of the cluster that succeeds will have this claim.";
-        return Vec::from_iter((!has_copy).then(|| advice(subject, effect, command)));
+    if let Some(steps) = await_cluster_backup(objects, subject) {
+        return steps;
     }
     if has_wider_schedule(objects, application) {
         return Vec::new();
@@ -152,6 +149,26 @@ pub fn of_lone_claim(
     }
     all.extend((!has_copy).then(|| add_repository(objects, subject)));
     all
+}
+
+/// `None` if the cluster has no schedule.
+fn await_cluster_backup(objects: &Snapshot, subject: &Subject) -> Option<Vec<Step>> {
+    let has_schedule = |one: &Object| RepositorySpec::of(one).is_ok_and(|spec| spec.cluster_backups.is_some());
+    let repository = objects.list(REPOSITORY, "").find(|one| has_schedule(one))?;
+    let command = format!("kubectl describe backuprepository {}", repository.key.name);
+    let effect = "The next backup of the cluster that succeeds will have this claim.";
+    Some(Vec::from_iter((!has_copy_against(subject, Hazard::LostSite)).then(|| advice(subject, effect, command))))
+}
+
+/// Only backups of the cluster copy static volumes.
+pub fn of_static_set(objects: &Snapshot, places: &Places, set: &Subject) -> Vec<Step> {
+    if let Some(steps) = await_cluster_backup(objects, set) {
+        return steps;
+    }
+    match repository_for(objects, places, "") {
+        Some(repository) => vec![back_up_cluster(set, repository)],
+        None => Vec::from_iter((!has_copy_against(set, Hazard::LostSite)).then(|| add_repository(objects, set))),
+    }
 }
 
 /// Whether a schedule with `spec.application` covers it.

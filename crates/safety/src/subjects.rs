@@ -1,6 +1,6 @@
 //! Groups the bound claims by their StatefulSets, and gives each group its answer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use stead_api::{Key, Object};
 use stead_control::facts;
@@ -19,7 +19,7 @@ use crate::buckets::{Places, Sightings};
 use crate::fill::Fill;
 use crate::mounts::{StrayDirectory, stray_directory};
 use crate::replacements::{self, Question};
-use crate::verdicts::Facts;
+use crate::verdicts::{Facts, Storage};
 use crate::{Claim, Hazard, Outcome, Proof, Subject, buckets, points, promises, steps};
 
 /// The sets and the other claims of a namespace, or with "" of all.
@@ -94,6 +94,7 @@ fn of_namespace(
         questions.iter().find(|one| one.application.namespace == namespace && one.claims.iter().any(|own| own == claim))
     };
     let mut sets: BTreeMap<&str, Subject> = BTreeMap::new();
+    let mut sets_with_own_backups = BTreeSet::new();
     let mut others = Vec::new();
     for claim in objects.list(CLAIM, namespace) {
         let Some(volume) = lasting_volume(objects, claim) else { continue };
@@ -118,6 +119,9 @@ fn of_namespace(
         if let Some(set) = set {
             let subject = sets.entry(set).or_insert_with(|| new("StatefulSet", set));
             subject.claims.push(answer);
+            if facts.storage != Storage::Fixed {
+                sets_with_own_backups.insert(set);
+            }
             subject.steps.extend(steps);
         } else {
             let verdicts = answer.verdicts.clone();
@@ -140,7 +144,11 @@ fn of_namespace(
         sum_up(set);
         add_missing_claim(set, &without_claim);
         add_drills(set, &drills_of(&set.claims[0].name, role));
-        let first = steps::of_set(objects, places, set, &own);
+        let first = if sets_with_own_backups.contains(set.name.as_str()) {
+            steps::of_set(objects, places, set, &own)
+        } else {
+            steps::of_static_set(objects, places, set)
+        };
         set.steps.splice(..0, first);
         // No backup can begin, and the problem of its pod says what to do.
         if without_claim.contains_key(set.name.as_str()) {
