@@ -108,6 +108,12 @@ impl StaticVolumes {
         all.into_iter().map(member).filter_map(Result::transpose).collect()
     }
 
+    /// The names of the volumes that get the backup's files.
+    pub fn refilled(&self) -> BTreeSet<String> {
+        let saved = self.manifest.volumes.iter().filter(|volume| volume.path.is_some() && volume.member.is_some());
+        saved.map(|volume| volume.name.clone()).filter(|name| !self.oldest_files.contains_key(name)).collect()
+    }
+
     /// `saved_at` gives the time of a volume's backup.
     pub fn kept(&self, saved_at: impl Fn(&str) -> Option<Timestamp>) -> Kept {
         let judge = |name: &str, oldest| KeptFiles::of(oldest, self.manifest.find(name), saved_at(name));

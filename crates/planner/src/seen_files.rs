@@ -19,18 +19,32 @@ use crate::start::{DATA_START, Start};
 
 /// On a claim: [`GONE`], or the time of its creation or last restore if a node has seen files since then. So the note
 /// holds neither for a copy of the claim, nor after a restore, which may empty it on purpose. For a static volume,
-/// [`IN`] and [`Sight::directory`] follow.
+/// [`IN`] and its [`Directory`] follow.
 pub const SEEN_FILES: &str = "stead.local/seen-files";
 pub const GONE: &str = "gone";
-pub const IN: &str = " in the directory of ";
+pub const IN: &str = " in directory ";
 
 /// What a machine sees at the path of a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sight {
     pub has_files: bool,
-    /// When that was created, if its file system tells. It tells a disk from the mount point below, which may have
-    /// files too. Unlike the numbers of device and inode, it outlasts a reboot.
-    pub directory: Option<Timestamp>,
+    /// `None` if its file system does not tell.
+    pub directory: Option<Directory>,
+}
+
+/// Tells a disk from the mount point below it, which may have files too. Device numbers do not outlast a reboot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Directory {
+    pub created: Timestamp,
+    /// Two directories can be of one tick of the kernel's clock. It is 0 where the number may change.
+    pub inode: u64,
+}
+
+impl Directory {
+    fn parse(text: &str) -> Option<Directory> {
+        let (inode, created) = text.split_once(" of ")?;
+        Some(Directory { created: created.parse().ok()?, inode: inode.parse().ok()? })
+    }
 }
 
 /// What a claim's files are watched for.
@@ -40,7 +54,7 @@ pub enum Watch {
     Off,
     ForFirstFiles,
     ForLoss {
-        directory: Option<Timestamp>,
+        directory: Option<Directory>,
     },
 }
 
@@ -54,7 +68,7 @@ impl Watch {
         }
         let (since, directory) = note.split_once(IN).unwrap_or((note, ""));
         if since.parse().ok() == Some(last_change(claim)) {
-            Watch::ForLoss { directory: directory.parse().ok() }
+            Watch::ForLoss { directory: Directory::parse(directory) }
         } else {
             Watch::ForFirstFiles
         }
@@ -76,11 +90,13 @@ fn last_change(claim: &Object) -> Timestamp {
 }
 
 /// The merge patch that reports what the claim is watched for.
-pub fn report(claim: &Object, resource_version: &str, directory: Option<Timestamp>) -> Option<Value> {
+pub fn report(claim: &Object, resource_version: &str, directory: Option<Directory>) -> Option<Value> {
     let note = match (Watch::of(claim), directory) {
         (Watch::Off, _) => return None,
         (Watch::ForFirstFiles, None) => last_change(claim).to_string(),
-        (Watch::ForFirstFiles, Some(directory)) => format!("{}{IN}{directory}", last_change(claim)),
+        (Watch::ForFirstFiles, Some(Directory { created, inode })) => {
+            format!("{}{IN}{inode} of {created}", last_change(claim))
+        }
         (Watch::ForLoss { .. }, _) => GONE.to_owned(),
     };
     Some(json!({"metadata": {"resourceVersion": resource_version, "annotations": {SEEN_FILES: note}}}))
@@ -90,16 +106,8 @@ pub fn report(claim: &Object, resource_version: &str, directory: Option<Timestam
 pub fn is_report(claim: &Object, patch: &Value) -> bool {
     let version = patch["metadata"]["resourceVersion"].as_str().unwrap_or_default();
     let note = patch["metadata"]["annotations"][SEEN_FILES].as_str().unwrap_or_default();
-    let directory = note.split_once(IN).and_then(|(_, time)| time.parse().ok());
+    let directory = note.split_once(IN).and_then(|(_, text)| Directory::parse(text));
     version.parse::<u64>().is_ok_and(|number| number > 0) && report(claim, version, directory).as_ref() == Some(patch)
-}
-
-/// For the claim of a restored cluster, whose static volume may have got a new directory.
-pub fn forget_directory(claim: &mut Value) {
-    let note = claim["metadata"]["annotations"][SEEN_FILES].as_str().unwrap_or_default();
-    if let Some(since) = note.split_once(IN).map(|(since, _)| since.to_owned()) {
-        claim["metadata"]["annotations"][SEEN_FILES] = json!(since);
-    }
 }
 
 /// The claim whose files are gone, as if it had been deleted and created empty now.

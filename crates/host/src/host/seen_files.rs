@@ -1,20 +1,29 @@
 //! Looks at the files of the pods' claims.
 
 use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use stead_file_tree::contents::has_files;
 use stead_node::action::{MountedClaim, SeenClaim, WatchedClaim};
-use stead_planner::seen_files::Sight;
+use stead_planner::seen_files::{Directory, Sight};
 
 use super::Host;
 use crate::volumes_disk::ask;
+
+/// Overlayfs and FUSE, for example, may number a directory anew at each mount.
+const WITH_LASTING_INODES: [rustix::fs::FsWord; 3] =
+    [libc::EXT4_SUPER_MAGIC, libc::XFS_SUPER_MAGIC, libc::BTRFS_SUPER_MAGIC];
 
 /// `None` for a device, and for a path that cannot be read.
 pub fn sight_of(volume: &Path) -> Option<Sight> {
     match volume.metadata() {
         Ok(found) if found.is_dir() => {
-            let directory = found.created().ok().and_then(|time| time.try_into().ok());
+            let has_lasting_inodes = rustix::fs::statfs(volume)
+                .is_ok_and(|disk| WITH_LASTING_INODES.iter().any(|&kind| disk.f_type == kind));
+            let inode = if has_lasting_inodes { found.ino() } else { 0 };
+            let created = found.created().ok().and_then(|time| time.try_into().ok());
+            let directory = created.map(|created| Directory { created, inode });
             Some(Sight { has_files: has_files(volume), directory })
         }
         Err(error) if error.kind() == ErrorKind::NotFound => Some(Sight { has_files: false, directory: None }),

@@ -43,8 +43,7 @@ pub struct WatchedClaim {
 pub struct SeenClaim {
     /// `NAMESPACE/NAME`.
     pub claim: String,
-    /// See [`stead_planner::seen_files::Sight::directory`].
-    pub directory: Option<jiff::Timestamp>,
+    pub directory: Option<stead_planner::seen_files::Directory>,
 }
 
 /// A file system with volumes, or a volume with a quota.

@@ -8,7 +8,7 @@ use stead_api::Object;
 use stead_api::request::{PatchType, Resource, Verb};
 use stead_kinds::names::{CLAIM, VOLUME};
 use stead_planner::claims::{key_of, name_of};
-use stead_planner::seen_files::{self, Watch};
+use stead_planner::seen_files::{self, Directory, Watch};
 use stead_store::Snapshot;
 
 use super::directory_owner::resource;
@@ -102,7 +102,7 @@ impl NodeAgent {
         self.record_pod_event(&container.pod, &Event::warning("FilesLost", message), now);
     }
 
-    fn report_files(&mut self, claim: &Object, directory: Option<Timestamp>) {
+    fn report_files(&mut self, claim: &Object, directory: Option<Directory>) {
         let Some(patch) = seen_files::report(claim, &claim.revision().to_string(), directory) else { return };
         let target = Resource { namespace: (*claim.key.namespace).into(), ..resource(&claim.key) };
         self.request(Pending::SeenFiles, Verb::Patch(PatchType::Merge), target, patch);

@@ -380,6 +380,7 @@ fn unpack(
         (statics, archive.check_volumes(), archive.contents)
     };
     ensure!(record.join(SETTINGS).exists(), "this is no archive of `stead backup`: it has no {SETTINGS}");
+    unpacked.changes.refilled = statics.refilled();
     objects::adapt(&record.join(exported::FILE), &unpacked.changes)?;
     statics.finish()?;
     let mut moves = unpacked.moves;

@@ -1,6 +1,7 @@
 //! The volume of a claim loses all its files while the claim stays.
 
 use crate::cluster::Cluster;
+use crate::images;
 use crate::plans::refused;
 use crate::reinstallations::{follow, has_orders_and_no_problem, on_static_volumes, rotate, unprotected};
 use crate::replaced_claims::advice;
@@ -111,4 +112,48 @@ fn no_backup_of_an_emptied_volume_passes_for_its_data() {
     empty();
     cluster.stead("restore sts/db -n shop --yes").ok();
     has_orders_and_no_problem(cluster);
+}
+
+#[test]
+fn a_recovery_knows_that_the_newest_backup_is_of_emptied_volumes() {
+    let cluster = &unprotected("emptied-recovered");
+    rotate(cluster);
+    wait_until_files_are_seen(cluster);
+    cluster.kubectl("-n shop exec db-0 -- sh -c 'rm -r /data/*'").ok();
+    rotate(cluster);
+    // The repository has the name of its directory, and only the empty volume.
+    cluster.sh("echo RESTIC_PASSWORD=secret > keys").ok();
+    cluster.stead("repository add disk local:$PWD/disk --credentials keys").ok();
+    cluster.stead("backup --to disk").ok();
+    assert!(cluster.stead("backup --to ./disk").fails().contains("name a repository as local:"));
+    cluster.stead("delete --yes").ok();
+    cluster.stead("recover --from ./kept --dry-run").says("may be EMPTY");
+    let plan = cluster.stead("recover --from local:$PWD/disk --credentials keys --dry-run").says("may be EMPTY");
+    cluster.sh(plan.lines().last().unwrap()).ok();
+    images::load(cluster, &images::busybox("box:1"));
+    cluster.wait("sts/db -n shop", "condition=RolloutComplete");
+    follow(cluster, &advice(cluster, "stead restore"));
+    has_orders_and_no_problem(cluster);
+}
+
+#[test]
+fn a_recovered_cluster_knows_the_directories_of_its_static_volumes() {
+    let cluster = &on_static_volumes("static-recovered");
+    let recover = |accident: &str| {
+        wait_until_files_are_seen(cluster);
+        rotate(cluster);
+        cluster.stead("delete --yes").ok();
+        cluster.sh(accident).ok();
+        cluster.stead("recover --from ./kept --yes").ok();
+        images::load(cluster, &images::busybox("box:1"));
+        cluster.eventually("kubectl -n shop exec db-0 -- true && kubectl -n shop exec db-1 -- true");
+    };
+    cluster.stead("repository add disk local:$PWD/repository").ok();
+    cluster.stead("status").says("stead protect cluster --to disk");
+    cluster.kubectl("delete backuprepository disk").ok();
+    cluster.sh("mkdir stale && cp -a first second stale").ok();
+    recover("rm -r first second");
+    has_orders_and_no_problem(cluster);
+    recover("rm -r first second && mv stale/* .");
+    cluster.stead("status").says("had lost their files");
 }

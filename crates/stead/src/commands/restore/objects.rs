@@ -44,6 +44,8 @@ pub struct Changes {
     pub restores: BTreeMap<String, Restore>,
     /// The restores and choices between copies that are known from elsewhere than the backup.
     pub histories: Histories,
+    /// The static volumes that get their files from the backup, perhaps in a new directory.
+    pub refilled: BTreeSet<String>,
     /// The time up to which the restore knows the lost cluster's data.
     pub known_until: Option<Timestamp>,
     /// Whether no container of the cluster has ever run in this data directory.
@@ -270,7 +272,9 @@ fn adapted(key: &Key, mut value: Value, changes: &Changes, lost: &BTreeSet<Strin
             value["metadata"]["labels"][MANAGED_BY] = json!(changes.heir)
         }
         CLAIM => {
-            stead_planner::seen_files::forget_directory(&mut value);
+            if value["spec"]["volumeName"].as_str().is_some_and(|name| changes.refilled.contains(name)) {
+                put(&mut value["metadata"]["annotations"], stead_planner::seen_files::SEEN_FILES, None);
+            }
             if let Some(restore) = value["spec"]["volumeName"].as_str().and_then(|name| changes.restores.get(name)) {
                 let history = History::of(&value).with(restore.clone());
                 value["metadata"]["annotations"][RESTORED] = json!(history.to_string());
