@@ -19,8 +19,8 @@ const WITH_LASTING_INODES: [rustix::fs::FsWord; 3] =
 pub fn sight_of(volume: &Path) -> Option<Sight> {
     match volume.metadata() {
         Ok(found) if found.is_dir() => {
-            let has_lasting_inodes = rustix::fs::statfs(volume)
-                .is_ok_and(|disk| WITH_LASTING_INODES.iter().any(|&kind| disk.f_type == kind));
+            let has_lasting_inodes =
+                rustix::fs::statfs(volume).is_ok_and(|disk| WITH_LASTING_INODES.contains(&disk.f_type));
             let inode = if has_lasting_inodes { found.ino() } else { 0 };
             let created = found.created().ok().and_then(|time| time.try_into().ok());
             let directory = created.map(|created| Directory { created, inode });
