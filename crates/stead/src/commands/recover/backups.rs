@@ -54,7 +54,10 @@ pub fn add_places_of(catalog: &mut Catalog, lost: &Objects) -> Result<Vec<String
     others.retain(|access| access.id.as_ref().is_some_and(|id| !ids.contains(id)));
     let namespace = lost.snapshot.get(&cluster::key()).map(|namespace| namespace.value()).unwrap_or_default();
     let mut directories = cluster::archive_directories(&namespace);
-    directories.retain(|directory| !catalog.directories.contains_key(Path::new(directory)));
+    // Whoever names one archive has chosen among them.
+    let is_one_archive =
+        catalog.directories.is_empty() && catalog.entries.iter().all(|entry| entry.listing().is_none());
+    directories.retain(|directory| !is_one_archive && !catalog.directories.contains_key(Path::new(directory)));
     let mut remarks = Vec::new();
     if others.is_empty() && directories.is_empty() || catalog.query.backup.is_some() {
         return Ok(remarks);
