@@ -10,6 +10,7 @@ pub mod lost_volumes;
 pub mod objects;
 mod show;
 mod site;
+mod static_replicas;
 mod steps;
 
 use std::fs::File;

@@ -22,9 +22,9 @@ use stead_serve::recovery::renewal::last_cluster;
 use stead_serve::recovery::survey::{self, Survey};
 
 use super::objects::{Objects, find_copies};
-use super::{backups, site};
+use super::{backups, site, static_replicas};
 use crate::commands::catalog::entry::Entry;
-use crate::commands::catalog::{Catalog, RISK_OF_UNREADABLE, notes};
+use crate::commands::catalog::{Catalog, RISK_OF_UNREADABLE, RISK_TO_OTHER_REPLICAS, notes};
 use crate::commands::lifecycle::data_disk;
 use crate::commands::volume::dismiss::is_undecided;
 use crate::terminal::progress;
@@ -152,6 +152,10 @@ impl Look {
         found.remarks = Vec::from_iter(missing_disk);
         found.remarks.extend(unread);
         found.remarks.extend(assembly.remarks());
+        for remark in static_replicas::remarks(&assembly) {
+            found.risk.get_or_insert(RISK_TO_OTHER_REPLICAS);
+            found.remarks.push(remark);
+        }
         found.remarks.extend(named_disks::usable(&asked.cluster.data_dir).iter().filter_map(remark_on_volumes));
         found.remarks.extend(assembly.remark_on_unknown_nodes());
         found.remarks.extend(assembly.plan.lost.iter().map(|claim| format!("no backup has the data of claim {claim}")));
