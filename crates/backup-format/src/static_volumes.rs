@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use jiff::Timestamp;
@@ -83,6 +83,7 @@ impl StaticVolumes {
                 bail!("a restore into {} was interrupted; empty that directory and try again", path.display())
             }
             (true, false) => {
+                require_no_older_state(&path, self.manifest.find(name_of(member)).and_then(|one| one.last_change))?;
                 (self.notify)(format_args!(
                     "stead: {} has files and stays as it is; the archive has its copy in {member}",
                     path.display()
@@ -146,6 +147,22 @@ impl Drop for StaticVolumes {
 }
 
 /// Whether this is anything but a tree of empty directories.
+/// Later backups of such files would push out the one that has more.
+fn require_no_older_state(path: &Path, saved_change: Option<Timestamp>) -> Result<()> {
+    // An archive may keep only whole seconds.
+    if let Some((own, saved)) = contents::last_change(path, Timestamp::MAX).zip(saved_change)
+        && own.as_second() < saved.as_second()
+    {
+        bail!(
+            "{} has an OLDER state than the backup, as on an old image of its disk: it last changed at {own:.0}, and the \
+             backup's files at {saved:.0}. To get the backup's files, move these away. To keep these, run `touch` on one \
+             of them. Then run this again",
+            path.display()
+        );
+    }
+    Ok(())
+}
+
 fn has_files(entry: &fs::DirEntry) -> bool {
     let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
     !is_directory

@@ -26,7 +26,23 @@ pub fn oldest_file(volume: &Path) -> Option<Timestamp> {
     if walked.is_ok() { oldest } else { Some(Timestamp::UNIX_EPOCH) }
 }
 
+/// The latest modification of its files and inner directories, which a deletion changes too. Times after `now` do not
+/// count. `None` also if it cannot be read.
+pub fn last_change(volume: &Path, now: Timestamp) -> Option<Timestamp> {
+    let mut last = None;
+    let walked = visit_entries(volume, &mut |entry| {
+        let time = entry.modified().ok().and_then(|time| Timestamp::try_from(time).ok());
+        last = last.max(time.filter(|time| *time <= now && (entry.is_file() || entry.is_dir())));
+        ControlFlow::Continue(())
+    });
+    last.filter(|_| walked.is_ok())
+}
+
 fn visit_files(volume: &Path, visit: &mut dyn FnMut(&Metadata) -> ControlFlow<()>) -> io::Result<ControlFlow<()>> {
+    visit_entries(volume, &mut |entry| if entry.is_dir() { ControlFlow::Continue(()) } else { visit(entry) })
+}
+
+fn visit_entries(volume: &Path, visit: &mut dyn FnMut(&Metadata) -> ControlFlow<()>) -> io::Result<ControlFlow<()>> {
     let mut directories = vec![volume.to_owned()];
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(&directory)? {
@@ -35,10 +51,15 @@ fn visit_files(volume: &Path, visit: &mut dyn FnMut(&Metadata) -> ControlFlow<()
             if directory == volume && (name == "lost+found" || name.as_encoded_bytes().starts_with(b".")) {
                 continue;
             }
-            let metadata = entry.metadata()?;
+            let metadata = match entry.metadata() {
+                // A pod has just deleted it.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                found => found?,
+            };
             if metadata.is_dir() {
                 directories.push(entry.path());
-            } else if visit(&metadata).is_break() {
+            }
+            if visit(&metadata).is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }
@@ -65,6 +86,7 @@ mod tests {
         fs::File::create(volume.join("sub/path/copied")).unwrap().set_modified(then.into()).unwrap();
         assert!(has_files(volume) && has_files(&volume.join("new")));
         assert_eq!(oldest_file(volume), Some(then));
+        assert!(last_change(volume, Timestamp::MAX) > Some(then) && last_change(volume, then) == Some(then));
         fs::remove_dir_all(volume).unwrap();
     }
 }

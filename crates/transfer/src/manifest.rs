@@ -62,6 +62,9 @@ pub struct Volume {
     pub member: Option<String>,
     /// The path of a static volume on its machine.
     pub path: Option<PathBuf>,
+    /// When a static volume had last changed, by which a restore recognises an older state of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_change: Option<jiff::Timestamp>,
     /// In a repository: a node of that machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,

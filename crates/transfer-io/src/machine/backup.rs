@@ -10,6 +10,7 @@ use stead_backup_format::inventory::{self, Inventory};
 use stead_backup_restic::{Access, Backup, Source, Task};
 use stead_control::facts::volume::retained_since;
 use stead_control::names::VOLUME;
+use stead_file_tree::contents::last_change;
 use stead_file_tree::copy::Copies;
 use stead_host::workspace::Workspace;
 use stead_io::channel::Channel;
@@ -34,6 +35,8 @@ pub struct Staging<'a> {
     inventory: Inventory,
     /// The directory of each volume that is copied, by the volume's name.
     pub sources: BTreeMap<String, PathBuf>,
+    /// Of the static volumes, from before their copies.
+    last_changes: BTreeMap<String, Option<jiff::Timestamp>>,
     /// Where each member is copied to.
     places: BTreeMap<String, PathBuf>,
     workspace: Workspace,
@@ -53,6 +56,7 @@ impl<'a> Staging<'a> {
             objects: Snapshot::default(),
             inventory: Inventory::default(),
             sources: BTreeMap::new(),
+            last_changes: BTreeMap::new(),
             places: BTreeMap::new(),
             workspace,
             closed_since: BTreeMap::new(),
@@ -139,6 +143,14 @@ impl<'a> Staging<'a> {
         let Inventory { volumes, sources, .. } = self.take_inventory()?;
         let path_of = |volume: &Volume| Some((volume.name.clone(), sources.get(volume.member.as_ref()?)?.path.clone()));
         self.sources = volumes.iter().filter_map(path_of).collect();
+        // A restored volume would lack the last change of an excluded file.
+        for volume in volumes.iter().filter(|volume| volume.path.is_some() && volume.excluded.is_empty()) {
+            if let Some(path) = self.sources.get(&volume.name) {
+                self.last_changes
+                    .entry(volume.name.clone())
+                    .or_insert_with(|| last_change(path, stead_io::clock::now()));
+            }
+        }
         self.places.retain(|member, _| sources.contains_key(member));
         copies.retain(|place| self.places.values().any(|known| known == place));
         for (member, source) in sources {
@@ -155,6 +167,9 @@ impl<'a> Staging<'a> {
     pub fn fix_inventory(&mut self) -> Result<()> {
         self.inventory = self.take_inventory().map_err(|_| volumes_changed())?;
         ensure!(self.inventory.sources.keys().eq(self.places.keys()), volumes_changed());
+        for volume in &mut self.inventory.volumes {
+            volume.last_change = self.last_changes.get(&volume.name).copied().flatten();
+        }
         Ok(())
     }
 
