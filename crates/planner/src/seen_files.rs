@@ -17,9 +17,9 @@ use crate::history::{History, RESTORED};
 use crate::replacements::outdated_answer;
 use crate::start::{DATA_START, Start};
 
-/// On a claim: [`GONE`], or the time of its creation or last restore if a node has seen files since then. So the note
-/// holds neither for a copy of the claim, nor after a restore, which may empty it on purpose. For a static volume,
-/// [`IN`] and its [`Directory`] follow.
+/// On a claim: [`GONE`], or the time of its creation, last restore or answer if a node has seen files since then. So
+/// the note holds neither for a copy of the claim, nor after its owner has changed the files on purpose. If the owner
+/// provides the directory, [`IN`] and its [`Directory`] follow.
 pub const SEEN_FILES: &str = "stead.local/seen-files";
 pub const GONE: &str = "gone";
 pub const IN: &str = " in directory ";
@@ -30,6 +30,7 @@ pub struct Sight {
     pub has_files: bool,
     /// `None` if its file system does not tell.
     pub directory: Option<Directory>,
+    pub is_mount_point: bool,
 }
 
 /// Tells a disk from the mount point below it, which may have files too. Device numbers do not outlast a reboot.
@@ -86,7 +87,8 @@ impl Watch {
 
 fn last_change(claim: &Object) -> Timestamp {
     let restored = claim.meta.annotation(RESTORED).and_then(|text| History::parse(text).last_restore());
-    restored.max(claim.meta.created()).unwrap_or_default()
+    let answered = claim.meta.annotation(ACCEPTED_AT).and_then(|text| text.parse().ok());
+    restored.max(answered).max(claim.meta.created()).unwrap_or_default()
 }
 
 /// The merge patch that reports what the claim is watched for.

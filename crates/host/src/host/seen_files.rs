@@ -24,9 +24,12 @@ pub fn sight_of(volume: &Path) -> Option<Sight> {
             let inode = if has_lasting_inodes { found.ino() } else { 0 };
             let created = found.created().ok().and_then(|time| time.try_into().ok());
             let directory = created.map(|created| Directory { created, inode });
-            Some(Sight { has_files: has_files(volume), directory })
+            let is_mount_point = crate::mount::is_mount_point(volume).unwrap_or(false);
+            Some(Sight { has_files: has_files(volume), directory, is_mount_point })
         }
-        Err(error) if error.kind() == ErrorKind::NotFound => Some(Sight { has_files: false, directory: None }),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            Some(Sight { has_files: false, directory: None, is_mount_point: false })
+        }
         _ => None,
     }
 }
@@ -36,7 +39,7 @@ impl Host {
         let mut found = Vec::new();
         for mounted in claims {
             if let Some(sight) = self.look_at(mounted).filter(|sight| sight.has_files) {
-                found.push(SeenClaim { claim: mounted.claim.clone(), directory: sight.directory });
+                found.push(SeenClaim { claim: mounted.claim.clone(), sight });
             }
         }
         found

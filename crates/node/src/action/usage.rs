@@ -43,7 +43,7 @@ pub struct WatchedClaim {
 pub struct SeenClaim {
     /// `NAMESPACE/NAME`.
     pub claim: String,
-    pub directory: Option<stead_planner::seen_files::Directory>,
+    pub sight: stead_planner::seen_files::Sight,
 }
 
 /// A file system with volumes, or a volume with a quota.

@@ -139,7 +139,8 @@ fn a_claim_is_watched_for_the_loss_of_the_files_that_it_has_had_since_its_last_r
         (json!({SEEN_FILES: first}), for_loss, GONE),
         (json!({SEEN_FILES: first, &*restored: restore}), Watch::ForFirstFiles, second),
         (json!({SEEN_FILES: second, &*restored: restore}), for_loss, GONE),
-        (json!({SEEN_FILES: first, &*wish: "true", &*answer: second}), for_loss, GONE),
+        (json!({SEEN_FILES: first, &*wish: "true", &*answer: second}), Watch::ForFirstFiles, second),
+        (json!({SEEN_FILES: second, &*wish: "true", &*answer: second}), for_loss, GONE),
         (json!({SEEN_FILES: first, &*wish: "true"}), Watch::Off, ""),
         (json!({SEEN_FILES: GONE}), Watch::Off, ""),
     ] {

@@ -7,8 +7,10 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use stead_api::Object;
 use stead_api::request::{PatchType, Resource, Verb};
 use stead_kinds::names::{CLAIM, VOLUME};
+use stead_kinds::persistentvolume::SHARED_FROM;
+use stead_kinds::persistentvolume::replicas::REPLICATED;
 use stead_planner::claims::{key_of, name_of};
-use stead_planner::seen_files::{self, Directory, Watch};
+use stead_planner::seen_files::{self, Directory, Sight, Watch};
 use stead_store::Snapshot;
 
 use super::directory_owner::resource;
@@ -43,13 +45,16 @@ pub(crate) fn filled_claims(state: &PodState, typed: &Pod, snapshot: &Snapshot, 
     claims
 }
 
-/// Stead itself gives a provisioned volume other directories, and a driver may do so too.
-fn has_static_directory(claim: &Object, snapshot: &Snapshot) -> bool {
+/// Whether the directory is that of a static volume, or one that somebody has mounted over a provisioned volume.
+/// Stead itself gives its volumes other directories, and a driver may do so too.
+fn is_directory_of_owner(claim: &Object, sight: Sight, snapshot: &Snapshot) -> bool {
     let claim = claim.view::<PersistentVolumeClaim>();
     let name = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).unwrap_or_default();
-    let Some(volume) = snapshot.find(VOLUME, "", name).map(|one| one.view::<PersistentVolume>()) else { return false };
+    let Some(object) = snapshot.find(VOLUME, "", name) else { return false };
+    let volume = object.view::<PersistentVolume>();
     let is_on_machine = volume.spec.as_ref().is_some_and(|spec| spec.local.is_some() || spec.host_path.is_some());
-    is_on_machine && !super::is_provisioned(&volume)
+    let is_mounted_by_stead = [REPLICATED, SHARED_FROM].iter().any(|name| object.meta.annotation(name).is_some());
+    is_on_machine && (!super::is_provisioned(&volume) || sight.is_mount_point && !is_mounted_by_stead)
 }
 
 impl NodeAgent {
@@ -76,7 +81,8 @@ impl NodeAgent {
         for seen in claims {
             let Some(claim) = snapshot.get(&key_of(&seen.claim)) else { continue };
             if Watch::of(claim) == Watch::ForFirstFiles {
-                self.report_files(claim, seen.directory.filter(|_| has_static_directory(claim, &snapshot)));
+                let directory = seen.sight.directory.filter(|_| is_directory_of_owner(claim, seen.sight, &snapshot));
+                self.report_files(claim, directory);
             }
         }
     }

@@ -380,7 +380,8 @@ fn unpack(
         (statics, archive.check_volumes(), archive.contents)
     };
     ensure!(record.join(SETTINGS).exists(), "this is no archive of `stead backup`: it has no {SETTINGS}");
-    unpacked.changes.refilled = statics.refilled();
+    let placed = unpacked.changes.places.keys().filter(|name| !statics.oldest_files.contains_key(*name));
+    unpacked.changes.refilled = placed.cloned().chain(statics.refilled()).collect();
     objects::adapt(&record.join(exported::FILE), &unpacked.changes)?;
     statics.finish()?;
     let mut moves = unpacked.moves;

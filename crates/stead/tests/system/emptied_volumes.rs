@@ -154,6 +154,38 @@ fn a_recovered_cluster_knows_the_directories_of_its_static_volumes() {
     cluster.sh("mkdir stale && cp -a first second stale").ok();
     recover("rm -r first second");
     has_orders_and_no_problem(cluster);
-    recover("rm -r first second && mv stale/* .");
+    recover("rm -r first second && mv stale/* . && touch first/* second/*");
     cluster.stead("status").says("had lost their files");
+}
+
+#[test]
+fn a_recovery_keeps_no_static_files_unasked_that_do_not_fit_the_backup() {
+    let cluster = &on_static_volumes("static-stale");
+    rotate(cluster);
+    cluster.stead("backup --volumes one.tar.gz").ok();
+    rotate(cluster);
+    cluster.stead("delete --yes").ok();
+    let plan = cluster.stead("recover --from ./one.tar.gz --dry-run").ok();
+    assert!(!plan.contains("comes from backup") && !plan.contains("DAMAGE"), "{plan}");
+
+    cluster.sh("touch -d yesterday first/* second/*").ok();
+    assert!(cluster.stead("recover --from ./kept --yes").fails().contains("has an OLDER state than the backup"));
+    cluster.sh("rm first/* && touch second/*").ok();
+    cluster.stead("recover --from ./kept --dry-run").says("can DAMAGE the others");
+    assert!(cluster.stead("recover --from ./kept --yes").fails().contains("--plan"));
+    cluster.sh("rm second/*").ok();
+    cluster.stead("recover --from ./kept --yes").ok();
+    images::load(cluster, &images::busybox("box:1"));
+    has_orders_and_no_problem(cluster);
+}
+
+#[test]
+fn a_provisioned_directory_does_not_pass_for_the_disk_that_was_mounted_over_it() {
+    let cluster = &unprotected("mounted-over");
+    let path = cluster.sh("dirname data/nodes/*/volumes/*/orders").ok().trim().to_owned();
+    while_stopped(cluster, &format!("cp -a {path} disk && rm {path}/orders && mount --bind disk {path}"));
+    rotate(cluster);
+    wait_until_files_are_seen(cluster);
+    while_stopped(cluster, &format!("umount {path}"));
+    cluster.stead("status").says("claim data-db-0 had lost its files");
 }

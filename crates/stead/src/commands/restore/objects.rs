@@ -44,7 +44,7 @@ pub struct Changes {
     pub restores: BTreeMap<String, Restore>,
     /// The restores and choices between copies that are known from elsewhere than the backup.
     pub histories: Histories,
-    /// The static volumes that get their files from the backup, perhaps in a new directory.
+    /// The volumes that get their files from the backup, perhaps in a new directory.
     pub refilled: BTreeSet<String>,
     /// The time up to which the restore knows the lost cluster's data.
     pub known_until: Option<Timestamp>,
