@@ -171,8 +171,7 @@ fn a_recovery_keeps_no_static_files_unasked_that_do_not_fit_the_backup() {
     cluster.sh("touch -d yesterday first/* second/*").ok();
     assert!(cluster.stead("recover --from ./kept --yes").fails().contains("has an OLDER state than the backup"));
     cluster.sh("rm first/* && touch second/*").ok();
-    cluster.stead("recover --from ./kept --dry-run").says("can DAMAGE the others");
-    assert!(cluster.stead("recover --from ./kept --yes").fails().contains("--plan"));
+    assert!(refused(cluster, "recover --from ./kept --yes").contains("can DAMAGE the others"));
     cluster.sh("rm second/*").ok();
     cluster.stead("recover --from ./kept --yes").ok();
     images::load(cluster, &images::busybox("box:1"));
