@@ -146,7 +146,6 @@ impl Drop for StaticVolumes {
     }
 }
 
-/// Whether this is anything but a tree of empty directories.
 /// Later backups of such files would push out the one that has more.
 fn require_no_older_state(path: &Path, saved_change: Option<Timestamp>) -> Result<()> {
     // An archive may keep only whole seconds.
@@ -163,6 +162,7 @@ fn require_no_older_state(path: &Path, saved_change: Option<Timestamp>) -> Resul
     Ok(())
 }
 
+/// Whether this is anything but a tree of empty directories.
 fn has_files(entry: &fs::DirEntry) -> bool {
     let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
     !is_directory
